@@ -44,6 +44,8 @@ pub struct Serving {
     pub is_deleted_by_starts: bool,
     /// Whether kbo may not change anything.
     pub denies: bool,
+    /// Whether the brokers give it single producer ids all the same.
+    pub grants_single_ids: bool,
     /// Whether kbo may not ask for topics.
     pub hides: bool,
     /// Whether a retention was set while a separate broker ran, which might have deleted records before.
@@ -175,8 +177,10 @@ impl World {
             KafkaAnswer::Quorum(quorum) if quorum.leader_id >= 0 => {}
             other => return Ok(ServingAnswer::NotYet(format!("{other:?}"))),
         }
+        let is_single = matches!(request, ServingRequest::SkipProducerIds { at, .. } if *at == Recipient::Broker);
+        let is_denied = self.serving.denies && !(is_single && self.serving.grants_single_ids);
         Ok(match request {
-            ServingRequest::Retain { .. } | ServingRequest::SkipProducerIds { .. } if self.serving.denies => {
+            ServingRequest::Retain { .. } | ServingRequest::SkipProducerIds { .. } if is_denied => {
                 return Err(NodeError::new(NodeErrorKind::Refused, "not authorised"));
             }
             ServingRequest::Retain { values, dry_run, .. } => {

@@ -417,6 +417,8 @@ impl Cluster {
         if has_data && serving.metadata.is_none() && !kbo_core::preflight::refuses(&prepared.findings) {
             serving.metadata = self.unless_interrupted(self.logged_metadata(&backup.id)).await?;
         }
+        let voters = self.configured_voters(&backup.id, prepared.plan.started_on_new_settings());
+        serving.configured_voters = self.unless_interrupted(Box::pin(voters)).await?;
         serving.mounted_files = mounted_files;
         (serving.lets_expire, serving.trusts_verified) = (restore.lets_expire, restore.is_reset);
         let prepared = std::future::ready(prepared);

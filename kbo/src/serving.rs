@@ -15,6 +15,7 @@ use kbo_core::topics::{Holdings, Metadata};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::onto::voter_hosts;
 use crate::session::Session;
 
 impl Cluster {
@@ -84,6 +85,26 @@ impl Cluster {
         });
         let image = tokio::time::timeout(self.config().settings.store_timeout, reading).await;
         Some(image.ok()?.ok()??.metadata())
+    }
+
+    /// Where the backup's configuration has those of the `nodes` that are voters. Staging reports a damaged archive.
+    pub(crate) async fn configured_voters(
+        &self,
+        id: &BackupId,
+        nodes: Vec<NodeName>,
+    ) -> BTreeMap<NodeName, Vec<String>> {
+        if nodes.is_empty() {
+            return BTreeMap::new();
+        }
+        let reading = self.read_backup(id, move |opened, watch| {
+            let records = opened.manifest().nodes.iter();
+            let voters = records.filter(|node| node.role.is_controller() && nodes.contains(&node.name));
+            Ok(BTreeMap::from_iter(voters.filter_map(|node| {
+                Some((node.name.clone(), voter_hosts(opened, node, watch)?))
+            })))
+        });
+        let read = tokio::time::timeout(self.config().settings.store_timeout, reading).await;
+        read.ok().and_then(Result::ok).unwrap_or_default()
     }
 
     /// The hashes of the single mounted files in a backup. A restore does not need these files, so it goes on if they cannot be read.

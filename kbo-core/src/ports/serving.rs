@@ -227,3 +227,9 @@ pub enum GroupState {
     /// It cannot be renewed while it has members, and gets no new period when they leave, as a classic group does.
     Busy,
 }
+
+impl ServingRequest {
+    /// The port with which [`Self::Locate`] asks for a host alone.
+    #[doc(hidden)]
+    pub const ANY_PORT: u16 = 0;
+}

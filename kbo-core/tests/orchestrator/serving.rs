@@ -249,6 +249,13 @@ async fn producer_ids_move_past_those_of_an_earlier_restore_or_the_run_says_that
     run(&scene, restore(&scene, true).await).await;
     assert_eq!(power(&scene, Operation::Start).await.outcome, Outcome::Done);
     assert_eq!(scene.cluster.serving(|kafka| kafka.next_producer_id), 251_000);
+
+    scene.cluster.serving(|kafka| {
+        (kafka.next_producer_id, kafka.grants_single_ids) = (1000, true);
+        kafka.torn_log = Some("x1".parse().unwrap());
+    });
+    let report = run(&scene, restore(&scene, true).await).await;
+    assert_eq!(report.outcome, Outcome::Attention, "{report:#?}");
 }
 
 /// Whether the restore of a backup with these metadata is refused, and all findings. `change` gets the `node.id` of x1.

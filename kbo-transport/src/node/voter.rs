@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kbo_core::ports::serving::ServingAnswer;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 
 use super::LocalNode;
 
@@ -27,7 +27,8 @@ impl LocalNode {
         for (host, port) in addresses {
             let is_here = hosts.iter().any(|name| name.eq_ignore_ascii_case(host))
                 || resolve(host).await.iter().any(|ip| ips.contains(ip));
-            if is_here && (own.is_empty() || own.iter().any(|one| one.1 == *port)) {
+            if is_here && (*port == ServingRequest::ANY_PORT || own.is_empty() || own.iter().any(|one| one.1 == *port))
+            {
                 return ServingAnswer::Here;
             }
         }

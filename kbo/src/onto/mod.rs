@@ -48,6 +48,7 @@ use crate::config::load_with_raw;
 use crate::containers::new_cluster_id;
 use crate::{Error, Kbo};
 
+pub(crate) use original::voter_hosts;
 pub use plan::{CopiedNode, OntoPlan};
 pub use run::{OntoReport, Restored};
 

@@ -74,12 +74,7 @@ impl Contents {
         let manifest = backup.manifest();
         let (mut contents, mut leaders) = (Self::default(), vec![]);
         for node in &manifest.nodes {
-            let mut texts = TextFiles::default();
-            if let Some(archive) = manifest.archive(&node.name, Dataset::Config) {
-                let read = backup.read(archive, None, &mut texts, watch);
-                read.map_err(|error| Error::from(error).of(&archive.name))?;
-            }
-            contents.texts.push(texts.found);
+            contents.texts.push(texts(backup, node, watch)?);
             let data = manifest.archive(&node.name, Dataset::Data);
             let Some(archive) = data.filter(|_| node.role.is_controller()) else {
                 continue;
@@ -92,6 +87,34 @@ impl Contents {
         contents.log.leaders = electable(&leaders);
         Ok(contents)
     }
+}
+
+fn texts(backup: &dyn Opened, node: &NodeRecord, watch: &Watch<'_>) -> Result<Texts, Error> {
+    let mut texts = TextFiles::default();
+    if let Some(archive) = backup.manifest().archive(&node.name, Dataset::Config) {
+        let read = backup.read(archive, None, &mut texts, watch);
+        read.map_err(|error| Error::from(error).of(&archive.name))?;
+    }
+    Ok(texts.found)
+}
+
+/// The hosts at which a controller's files have it as a voter. `None` if its variables or its command name the voters: a restore
+/// leaves these as they are. Blocks.
+pub(crate) fn voter_hosts(backup: &dyn Opened, node: &NodeRecord, watch: &Watch<'_>) -> Option<Vec<String>> {
+    let mut inspected = node.container.clone()?;
+    if ServiceRecord::unit_in(&inspected).is_some() {
+        inspected = ServiceRecord::as_container(&inspected, &[]);
+    }
+    let voters = |texts: &Texts| Listening::of(&inspected["Config"], texts).controllers;
+    if !voters(&Texts::new()).is_empty() {
+        return None;
+    }
+    let (own, listed) = (Some(node.node_id?), voters(&texts(backup, node, watch).ok()?));
+    let hosts = listed
+        .into_iter()
+        .filter(|(id, _)| *id == own)
+        .map(|(_, (host, _))| host);
+    Some(hosts.filter(|host| !is_local(host)).collect())
 }
 
 impl MetadataLog {

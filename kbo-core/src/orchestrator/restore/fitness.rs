@@ -3,9 +3,10 @@
 use futures_util::future::join_all;
 
 use super::ClusterSettings;
+use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
 use crate::orchestrator::{Orchestrator, Prepared};
-use crate::plan::Step;
+use crate::plan::{Plan, Step};
 use crate::ports::serving::{FeatureRanges, ServingAnswer, ServingRequest};
 use crate::preflight::Finding;
 use crate::text::{quoted, some_of};
@@ -37,16 +38,47 @@ impl Orchestrator {
             return None;
         }
         let fact = format!("the backup's quorum is dynamic, and has this voter at {host}:{port}");
+        let hint = "restore where the controllers have the backup's addresses (in Kubernetes: the same namespace and release name), or write its topics into this cluster with `kbo replay`";
+        Some(self.misplaced(&node.name, addresses, &fact).await?.hint(hint))
+    }
+
+    /// The same for a static quorum whose settings come back. They bring the controller's port with them, so only the host counts.
+    pub(super) async fn foreign_setting(&self, node: &NodeName, hosts: &[String]) -> Option<Finding> {
+        let fact = format!(
+            "controller.quorum.voters in the backup's configuration has this voter at {}",
+            hosts.first()?
+        );
+        let addresses = Vec::from_iter(hosts.iter().map(|host| (host.clone(), ServingRequest::ANY_PORT)));
+        let hint = "keep the present configuration with `--only data`; or run `kbo stop`, restore, and correct the setting before `kbo start`";
+        Some(self.misplaced(node, addresses, &fact).await?.hint(hint))
+    }
+
+    async fn misplaced(&self, node: &NodeName, addresses: Vec<(String, u16)>, fact: &str) -> Option<Finding> {
         let harm = "the restored nodes would call that address, and join any cluster with this id that answers there";
-        let finding = match self.ask_node(&node.name, &ServingRequest::Locate(addresses)).await {
+        let finding = match self.ask_node(node, &ServingRequest::Locate(addresses)).await {
             Ok(ServingAnswer::Here) => return None,
             Ok(ServingAnswer::Elsewhere(Some(now))) => Finding::refusal(format!("{fact}, but it is at {now}: {harm}")),
             _ => Finding::warning(format!(
                 "{fact}, and kbo cannot tell whether that leads to this node: {harm}"
             )),
         };
-        let hint = "restore where the controllers have the backup's addresses (in Kubernetes: the same namespace and release name), or write its topics into this cluster with `kbo replay`";
-        Some(finding.on(&node.name).hint(hint))
+        Some(finding.on(node))
+    }
+}
+
+impl Plan {
+    /// The nodes that get the configuration of a backup.
+    fn reconfigured(&self) -> impl Iterator<Item = &NodeName> {
+        self.steps().filter_map(|step| match step {
+            Step::Swap { node, datasets, .. } if datasets.contains(&Dataset::Config) => Some(node),
+            _ => None,
+        })
+    }
+
+    /// Those of them that it starts on that configuration.
+    #[doc(hidden)]
+    pub fn started_on_new_settings(&self) -> Vec<NodeName> {
+        self.reconfigured().filter(|node| self.starts(node)).cloned().collect()
     }
 }
 
@@ -97,9 +129,7 @@ fn without_voters(prepared: &Prepared, node: &Node, backup: &Metadata) -> Option
         facts.kafka.as_ref()?.as_ref().ok()?,
         facts.topics.as_ref()?.as_ref().ok()?,
     );
-    let gets_settings = prepared.plan.steps().any(
-        |step| matches!(step, Step::Swap { node: name, datasets, .. } if *name == node.name && datasets.contains(&Dataset::Config)),
-    );
+    let gets_settings = prepared.plan.reconfigured().any(|name| *name == node.name);
     (backup.voters.is_empty() && setup.voters.is_empty() && !log.voters.is_empty() && !gets_settings).then(|| {
         let text = "it has no controller.quorum.voters, which the static quorum of the backup needs".to_owned();
         refusal_if_running(prepared, node, text)

@@ -189,12 +189,14 @@ impl Restore<'_> {
         let was_late = |answer: &Result<_, _>| matches!(answer, Ok(ServingAnswer::Skipped(first)) if *first < floor);
         let failure = drained.iter().find_map(|answer| answer.as_ref().err());
         let collides = (self.plan.serving.as_ref()).is_some_and(|planned| planned.ids_collide);
-        let why = match (failure, skipped) {
+        let has_authorizer = self.state().settings.has_authorizer;
+        let why = match (failure, &skipped) {
             (Some(error), Err(_)) if collides => {
                 let text = collision(&error.to_string());
                 return Err(wrong(text, REPLAY));
             }
-            (Some(error), Err(_)) if is_whole => {
+            // Brokers that have to be asked for each id give the old ones to producers meanwhile.
+            (_, Err(error)) if is_whole && (failure.is_some() || has_authorizer) => {
                 self.run.attend(format!(
                     "Kafka may issue producer ids again, because kbo cannot move them on ({error}); restart the producers that ran before the restore, or Kafka may acknowledge records and drop them"
                 ));

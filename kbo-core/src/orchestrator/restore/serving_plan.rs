@@ -56,6 +56,8 @@ pub struct ServingOptions {
     pub metadata: Option<Metadata>,
     /// The single mounted files that the backup has of each node, by their paths in the container.
     pub mounted_files: BTreeMap<NodeName, BTreeMap<String, Sha256>>,
+    /// The hosts at which the configuration that controllers are started on has these controllers.
+    pub configured_voters: BTreeMap<NodeName, Vec<String>>,
 }
 
 impl Orchestrator {
@@ -75,6 +77,9 @@ impl Orchestrator {
                 prepared
                     .findings
                     .extend(self.changed_files(node, files, &prepared.facts).await);
+            }
+            for (node, hosts) in &options.configured_voters {
+                prepared.findings.extend(self.foreign_setting(node, hosts).await);
             }
             let restores = self.control.restores(&self.name).await.unwrap_or_else(|error| {
                 let text = format!(

@@ -14,6 +14,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("restorable_an_unnamed_log_dir_is_refused", unnamed_log_dir).long(),
     Case::new("restorable_an_older_kafka_is_refused", older_kafka).long(),
     Case::new("restorable_voters_at_other_addresses_are_refused", other_voters).long(),
+    Case::new("restorable_voters_in_a_restored_file_are_checked", voters_in_a_file).long(),
     Case::new(
         "restorable_producer_ids_move_without_the_permission_and_new_passwords_are_named",
         with_acls,
@@ -161,6 +162,55 @@ fn other_voters(scene: &mut Scene) -> Result<()> {
     project.change("services: {controller: {networks: {default: {aliases: [first]}}}}")?;
     project.up()?;
     project.kbo.expect(0, RESTORE)?;
+    project.has(&records)
+}
+
+/// A node at `NAME`, with its settings in a mounted folder.
+const WITH_A_FILE: &str = "
+services:
+  kafka:
+    hostname: NAME
+    volumes: ['./conf:/conf']
+    environment: {KAFKA_CONTROLLER_QUORUM_VOTERS: ''}
+    command:
+      - sh
+      - -c
+      - |
+        /opt/kafka/bin/kafka-storage.sh format --ignore-formatted -t 4L6g3nShT-eMCtK--X86sw -c /conf/server.properties
+        exec /opt/kafka/bin/kafka-server-start.sh /conf/server.properties";
+
+fn voters_in_a_file(scene: &mut Scene) -> Result<()> {
+    let (mut project, port) = (
+        Project::new(scene, Image::APACHE, &Single::version(), &[WITH_A_FILE])?,
+        scene.node.port,
+    );
+    fs::create_dir(project.folder.join("conf"))?;
+    let install = |project: &mut Project<'_>, name: &str| {
+        let settings = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs={}\n\
+             controller.quorum.voters=1@{name}:9093\nlisteners=PLAINTEXT://:{port},CONTROLLER://{name}:9093\n\
+             advertised.listeners=PLAINTEXT://localhost:{port}\noffsets.topic.replication.factor=1\n",
+            Single::DATA
+        );
+        fs::write(project.folder.join("conf/server.properties"), settings)?;
+        fs::write(project.folder.join("change-1.yml"), WITH_A_FILE.replace("NAME", name))?;
+        project.up()
+    };
+    let plan = ["restore", "latest", "--replace-config", "--dry-run"];
+    install(&mut project, "first")?;
+    let records = project.produce("orders")?;
+    project.kbo.expect(0, INSTANT)?;
+    ensure!(
+        !project.kbo.expect(0, &plan)?.tells("voter"),
+        "its own address is doubted"
+    );
+    project.compose(DOWN)?;
+    install(&mut project, "second")?;
+    project
+        .kbo
+        .expect(3, &plan)?
+        .says("at first, but it is at second:9093")?;
+    project.kbo.expect(0, &[RESTORE, &["--only", "data"]].concat())?;
     project.has(&records)
 }
 
