@@ -126,7 +126,10 @@ impl Plan {
             }
         }
         // The scripts of a container that does not exist yet cannot be read.
-        if !is_trusted && self.containers.values().any(PlannedContainer::has_own_start) {
+        let is_left_to_unit = |facts: &NodeFacts| matches!(facts.container, Ok(None)) && facts.unit.is_some();
+        let is_unread = self.containers.values().any(PlannedContainer::has_own_start)
+            || started.iter().any(|(_, facts)| is_left_to_unit(facts));
+        if !is_trusted && is_unread {
             safeguard
                 .snapshots
                 .extend(started.iter().map(|(name, _)| (*name).clone()));

@@ -74,6 +74,10 @@ impl Formats {
         })
     }
 
+    pub(crate) fn has_any(&self) -> bool {
+        self.dirs.iter().any(|dir| *dir != (None, None))
+    }
+
     /// Whether a log dir has been formatted again. Kafka adds the id to one from before 3.7, which is no new format.
     pub(crate) fn are_newer_than(&self, earlier: &Self) -> bool {
         earlier.dirs.iter().zip(&self.dirs).any(|pair| match pair {

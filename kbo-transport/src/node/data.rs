@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use kbo_archive::snapshot::rescue;
 use kbo_archive::{clean, facts, kept, snapshot, swap};
+use kbo_core::hazard::StartRisk;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny};
 use kbo_core::ports::node::{
@@ -83,6 +84,7 @@ impl NodeData for LocalNode {
             };
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {
+            start_risk = self.unit_doubt().await.map(|unit| StartRisk::new(unit.doubt));
             let active = self.systemctl.is_starting(name).await;
             unit = Some(UnitFacts {
                 name: name.clone(),

@@ -183,10 +183,16 @@ impl LocalNode {
             working_dir: container.working_dir.clone(),
         };
         commands.push(("its command".to_owned(), own, true));
-        let starter = |(place, process, is_vital)| Starter {
+        let starter = |(place, process, is_vital): (String, _, _)| Starter {
+            part: if is_vital {
+                Part::Vital
+            } else if place.ends_with("ExecStartPost=") {
+                Part::Concurrent
+            } else {
+                Part::Optional
+            },
             place,
             process,
-            part: if is_vital { Part::Vital } else { Part::Optional },
             // A running Kafka has what its scripts have set, and the next start begins without that.
             environment: container.env.clone(),
             log_dirs: log_dirs.clone(),

@@ -152,6 +152,9 @@ pub(crate) async fn a_container_is_stopped_and_started_through_its_unit(systemd:
     for (line, is_doubted) in [
         ("/usr/bin/docker rm -f b1", false),
         ("/usr/bin/docker volume rm data", true),
+        ("/usr/bin/docker compose down --remove-orphans -v", true),
+        ("/usr/bin/docker run --volumes-from b1 busybox true", false),
+        ("/usr/bin/docker run --volumes-from b1 busybox rm -r /data", true),
         (&wipe, true),
     ] {
         systemd.run("idle.service", "exec sleep 1000", &format!("ExecStartPre={line}"));

@@ -35,6 +35,13 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
     some_of(&Vec::from_iter(names.into_iter().map(NodeName::to_string)))
 }
 
+/// Whether none of a node's log dirs is formatted. Those in the layer of a stopped container may only be out of sight.
+fn is_bare(facts: &NodeFacts) -> bool {
+    let is_up = matches!(&facts.container, Ok(Some(container)) if container.state.is_up());
+    let is_bare = |dir: &LogDirFacts| dir.meta.is_none() && (is_up || dir.storage == Storage::Mount);
+    !facts.log_dirs.is_empty() && facts.log_dirs.iter().all(is_bare)
+}
+
 impl Harm<'_> {
     /// The facts of the nodes whose start the run has begun.
     async fn started(&self, datasets: &[Dataset]) -> BTreeMap<NodeName, NodeFacts> {
@@ -64,14 +71,12 @@ impl Harm<'_> {
     /// Whether the restored log dirs of a node have lost their format since this time, or got another. Their age is by its own clock.
     fn has_lost_format(&self, facts: &NodeFacts, since: Timestamp) -> bool {
         let passed = self.o.clock.now().duration_since(since);
-        let dirs = || facts.log_dirs.iter();
-        let mut ages = dirs().filter_map(|dir| Some(facts.clock.duration_since(dir.formatted?)));
-        let is_up = matches!(&facts.container, Ok(Some(container)) if container.state.is_up());
-        let is_bare = |dir: &LogDirFacts| dir.meta.is_none() && (is_up || dir.storage == Storage::Mount);
-        ages.any(|age| !age.is_negative() && age < passed) || dirs().next().is_some() && dirs().all(is_bare)
+        let dirs = facts.log_dirs.iter();
+        let mut ages = dirs.filter_map(|dir| Some(facts.clock.duration_since(dir.formatted?)));
+        ages.any(|age| !age.is_negative() && age < passed) || is_bare(facts)
     }
 
-    /// Notes the nodes whose start has formatted a log dir again.
+    /// Notes the nodes whose start has formatted a log dir again, or has emptied them all.
     pub(crate) async fn find_reformats(&self) {
         let Some(baseline) = &self.plan.baseline else { return };
         for (name, facts) in self.started(&[]).await {
@@ -89,6 +94,8 @@ impl Harm<'_> {
                 let mut state = self.state();
                 state.has_new_id |= ids.any(|id| baseline.cluster_id.as_ref().is_some_and(|old| old != id));
                 state.reformatted.insert(name);
+            } else if facts.start_risk.is_some() && before.has_any() && is_bare(&facts) && !self.has_wiped() {
+                self.note_wipe(format!("the log dirs of {name} are no longer formatted"));
             }
         }
     }

@@ -21,7 +21,7 @@ use super::{
 const HARMLESS: &str = "base64 basename cmp declare df diff dig dirname du dub egrep expr getopts hash host ifconfig install ip \
     kafka-server-stop kafka-server-stop.sh let logger md5sum mktemp mountpoint ncat netstat nproc nslookup od paste ping popd \
     printenv pwd readlink realpath rev rmdir seq sha256sum shopt ss stat sync sysctl typeset ub uname uniq update-ca-certificates \
-    uuidgen whoami xxd yes";
+    systemd-notify uuidgen whoami xxd yes";
 
 /// First processes that only start the command after their options.
 const INITS: &str = "tini tini-static docker-init podman-init dumb-init catatonit";

@@ -130,7 +130,7 @@ impl Status {
     }
 
     /// The variables of each `EnvironmentFile=`, by its path. Older versions show the property in the singular.
-    pub(super) fn environment_files(&self) -> Vec<(String, Vec<(String, String)>)> {
+    pub(in crate::node) fn environment_files(&self) -> Vec<(String, Vec<(String, String)>)> {
         let shown = self.all("EnvironmentFiles").chain(self.all("EnvironmentFile"));
         let paths = shown.filter_map(|file| Some(file.rsplit_once(" (")?.0));
         paths
@@ -160,9 +160,13 @@ impl Status {
             "ExecStopPost",
             "ExecCondition",
             "ExecStartPre",
+            "ExecStart",
             "ExecStartPost",
         ] {
-            for written in self.written(setting) {
+            let mut commands = self.written(setting);
+            // The last one is Kafka's own.
+            commands.pop_if(|_| setting == "ExecStart");
+            for written in commands {
                 let mut prefixes = written.chars().take_while(|first| PREFIXES.contains(first));
                 let is_vital = setting == "ExecStartPre" && !prefixes.any(|first| first == '-');
                 all.push((

@@ -11,8 +11,6 @@ use crate::node::service::{Status, text};
 use crate::node::{LocalNode, blocking};
 
 const ENGINES: [&str; 5] = ["docker", "docker-compose", "podman", "podman-compose", "nerdctl"];
-/// Words with which an engine's command removes named volumes.
-const REMOVALS: [&str; 4] = ["volume rm", "volume prune", "down -v", " --volumes"];
 
 pub(in crate::node) struct UnitDoubt {
     pub(in crate::node) doubt: Doubt,
@@ -22,8 +20,9 @@ pub(in crate::node) struct UnitDoubt {
 
 impl LocalNode {
     pub(in crate::node) async fn unit_doubt(&self) -> Option<UnitDoubt> {
+        let unit = self.spec.unit.as_ref().filter(|_| !self.is_companion())?;
         // A systemd that does not answer restarts nothing either.
-        let status = Status::of(self.systemctl, self.spec.unit.as_ref()?).await.ok()?;
+        let status = Status::of(self.systemctl, unit).await.ok()?;
         let log_dirs = Vec::from_iter(self.spec.log_dirs().iter().map(|dir| dir.path.display().to_string()));
         blocking(move || Ok::<_, NodeError>(read(&status, &log_dirs)))
             .await
@@ -55,15 +54,35 @@ fn read(status: &Status, log_dirs: &[String]) -> Option<UnitDoubt> {
             .filter_map(|(setting, process, _)| premises.doubt(&format!("its unit's {setting}="), process)),
     );
     let files = files.into_inner();
-    for (path, text) in &files {
-        let removal = REMOVALS.iter().find(|words| text.contains(*words));
-        doubts.extend(removal.map(|words| Doubt::new(Suspicion::Removal, format!("`{}` in {path}", words.trim()))));
-    }
-    let times = files
+    for (path, _) in files
         .iter()
-        .filter_map(|(path, _)| std::fs::metadata(path).ok()?.modified().ok());
+        .filter(|(_, text)| text.replace("\\\n", " ").lines().any(may_empty_volumes))
+    {
+        doubts.push(Doubt::new(
+            Suspicion::Removal,
+            format!("a command of the engine in {path}"),
+        ));
+    }
+    let of_variables = status.environment_files().into_iter().map(|(path, _)| path);
+    let paths = files.into_iter().map(|(path, _)| path).chain(of_variables);
+    let times = paths.filter_map(|path| std::fs::metadata(path).ok()?.modified().ok());
     Some(UnitDoubt {
         doubt: Doubt::gravest(doubts)?,
         edited: times.max(),
     })
+}
+
+fn may_empty_volumes(line: &str) -> bool {
+    let words = Vec::from_iter(
+        line.split([' ', '\t', '"', '\'', ';'])
+            .take_while(|word| !word.starts_with('#')),
+    );
+    let follows = |verb: &str, later: &[&str]| {
+        let mut rest = words.iter().skip_while(|word| **word != verb);
+        rest.any(|word| later.contains(word))
+    };
+    follows("down", &["-v", "--volumes"])
+        || follows("prune", &["--volumes"])
+        || follows("volume", &["rm", "remove", "prune"])
+        || !line.starts_with("ExecStart=") && follows("run", &["rm", "find", "mv"])
 }
