@@ -17,6 +17,8 @@ mod lease;
 mod listeners;
 mod mocks;
 mod monitor;
+#[doc(hidden)]
+pub mod needs;
 mod node;
 mod others;
 mod packing;

@@ -1,11 +1,9 @@
 //! `cargo xtask demo`: a real cluster, a backup, a disaster, a restore and the proof that all data are back.
 //!
-//! It starts one controller and one broker. After `cargo xtask lab up docker` it uses those six nodes.
+//! It starts one controller and one broker. In the shell of `cargo xtask lab up docker` it uses those six nodes.
 
 use std::io::IsTerminal;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
@@ -18,55 +16,27 @@ use crate::{print, test};
 /// `cargo xtask demo ...`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Keep the cluster running afterwards
+    /// Open the lab's shell afterwards, with the cluster running
     #[arg(long)]
     keep: bool,
-    /// Only run the demo itself, without the cleanup, and write the proof's line to this file
-    #[arg(long, hide = true)]
-    told: Option<PathBuf>,
 }
 
-/// Runs the demo and then always cleans up. The shell ignores Ctrl-C, so that only the demo ends.
-const SCRIPT: &str = r#"
-trap : INT TERM
-"$0" demo --told "$2"
-code=$?
-if [ "$1" = keep ]; then
-    echo "The cluster is still running. Inspect it with: cargo xtask lab status. Remove it with: cargo xtask lab down docker"
-else
-    echo "== Cleaning up: containers, volumes, network, and the engine if the demo started it"
-    "$0" lab down docker || code=1
-fi
-if [ -s "$2" ]; then
-    printf '\n== %s\n' "What kbo itself has proven, as after every restore"
-    cat "$2"
-    rm "$2"
-fi
-exit $code
-"#;
-
-/// Runs the demo and cleans up.
+/// Runs the demo.
 ///
 /// # Errors
 ///
 /// Fails if the cluster does not start, or if data differ after the restore.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    if let Some(file) = &args.told {
-        let begun = Instant::now();
-        std::fs::write(file, show()? + "\n").with_context(|| format!("cannot write {}", file.display()))?;
-        print(&format!("\nDone in {} s.\n", begun.elapsed().as_secs()));
-        return Ok(ExitCode::SUCCESS);
+    let begun = Instant::now();
+    let proof = show()?;
+    print(&format!("\nDone in {} s.", begun.elapsed().as_secs()));
+    step("What kbo itself has proven, as after every restore");
+    print(&proof);
+    if args.keep {
+        lab::open_shell()
+    } else {
+        Ok(ExitCode::SUCCESS)
     }
-    lab::possible()?;
-    let stays = args.keep || Lab::open(Kind::Docker).is_ok();
-    let program = std::env::current_exe().context("cannot determine the path of this program")?;
-    let failed = Command::new("sh")
-        .args(["-c", SCRIPT])
-        .arg(program)
-        .arg(if stays { "keep" } else { "remove" })
-        .arg(lab::workspace()?.join(format!("target/demo-{}.txt", std::process::id())))
-        .exec();
-    Err(failed).context("cannot run sh")
 }
 
 fn step(text: &str) {
@@ -81,7 +51,6 @@ fn step(text: &str) {
 /// Returns the line of the proof.
 fn show() -> Result<String> {
     step("Building kbo, and starting a Kafka cluster in Docker (takes some minutes the first time)");
-    lab::install(test::BUILD)?;
     // The lab mostly waits for downloads.
     let (program, lab) = std::thread::scope(|scope| {
         let program = scope.spawn(test::kbo_for_demo);

@@ -5,22 +5,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::test::{EVERYTHING, cargo_command};
+use crate::{s3, unit};
 
 const VERSION: &str = "0.18.1";
 
 /// Runs the tests of the repository with that restic.
 pub(crate) fn test() -> Result<()> {
-    let status = cargo_command()?
-        .args(EVERYTHING)
-        .args(["--test", "repository"])
-        .env("KBO_RESTIC", built()?)
-        .status()
-        .context("cannot run cargo test")?;
-    if !status.success() {
-        bail!("the repository's tests with restic {VERSION} ended with {status}");
-    }
-    Ok(())
+    let variables = [("KBO_RESTIC", built()?.into())];
+    unit::run_part("kbo-repository/repository", &[], &variables)
 }
 
 /// The program in `target/restic`, which takes ten minutes to build the first time.
@@ -31,13 +23,14 @@ pub(crate) fn built() -> Result<PathBuf> {
     if version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(VERSION)) {
         return Ok(program);
     }
+    s3::require_go()?;
     crate::say(&format!("building restic {VERSION} (about ten minutes)"));
     let status = Command::new("go")
         .arg("install")
         .arg(format!("github.com/restic/restic/cmd/restic@v{VERSION}"))
         .env("GOBIN", &folder)
         .status()
-        .context("cannot run go: install Go 1.23 or later (https://go.dev/dl)")?;
+        .context("cannot run go")?;
     if !status.success() {
         bail!("go install restic ended with {status}");
     }

@@ -1,5 +1,6 @@
 //! `cargo xtask s3`: runs the tests that need an S3 server, on a real one.
 
+use std::ffi::OsString;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
@@ -11,8 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 
-use crate::test::{EVERYTHING, cargo_command};
-use crate::{lab, say};
+use crate::lab::Lack;
+use crate::{lab, say, unit};
 
 /// A server that is built from source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -58,22 +59,21 @@ pub fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// The test programs that have tests with a server, all in a module `bucket`.
-const TESTS: [&str; 6] = ["--test", "repository", "--test", "program", "--", "bucket::"];
+const TESTS: [&str; 2] = ["kbo-repository/repository", "kbo-cli/program"];
 
 pub(crate) fn tests(server: Server) -> Result<()> {
-    // Others than kbo read the bucket in these tests.
-    lab::install(&[("aws", "awscli"), ("python3", "python3"), ("restic", "restic")])?;
+    let variables = [for_tests(server)?];
+    TESTS
+        .iter()
+        .try_for_each(|title| unit::run_part(title, &["bucket::"], &variables))
+}
+
+/// The variable with which the tests of the crates start a server.
+pub(crate) fn for_tests(server: Server) -> Result<(&'static str, OsString)> {
     let program = built(server)?;
-    let status = cargo_command()?
-        .args(EVERYTHING)
-        .args(TESTS)
-        .env("KBO_TEST_S3", &program)
-        .status()
-        .context("cannot run cargo test")?;
-    match status.success() {
-        true => Ok(()),
-        false => bail!("tests failed on {}", program.display()),
-    }
+    // Others than kbo read the bucket in these tests.
+    lab::install(&[("aws", "awscli")])?;
+    Ok(("KBO_TEST_S3", program.into()))
 }
 
 /// The program of a server. It is built if nobody has done so yet.
@@ -81,20 +81,10 @@ pub(crate) fn built(server: Server) -> Result<PathBuf> {
     static ONE_BUILD: Mutex<()> = Mutex::new(());
     let _building = ONE_BUILD.lock();
     let folder = crate::target_dir()?.join("servers");
-    let usual = std::env::home_dir().unwrap_or_default().join("go/bin");
-    let found = [&folder, &usual].map(|folder| folder.join(server.program()));
-    if let Some(program) = found.iter().find(|program| program.is_file()) {
-        return Ok(program.clone());
+    if folder.join(server.program()).is_file() {
+        return Ok(folder.join(server.program()));
     }
-    lab::install(&[("go", "golang-go")])?;
-    let version = Command::new("go").arg("version").output().context("cannot run go")?;
-    let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-    if !is_new_enough(&version) {
-        bail!(
-            "{version} cannot build {}: install Go 1.21 or later from https://go.dev/dl, and put it first in PATH",
-            server.package()
-        );
-    }
+    require_go()?;
     say(&format!("building {}, which takes minutes", server.package()));
     let built = Command::new("go")
         // Inlining and debug information take longer to compile than the tests run.
@@ -112,6 +102,14 @@ pub(crate) fn built(server: Server) -> Result<PathBuf> {
         bail!("{} cannot be built: {}", server.package(), said.trim());
     }
     Ok(folder.join(server.program()))
+}
+
+pub(crate) fn require_go() -> Result<(), Lack> {
+    let told = Command::new("go").arg("version").output();
+    Lack::unless(
+        told.is_ok_and(|told| told.status.success() && is_new_enough(&String::from_utf8_lossy(&told.stdout))),
+        "it needs Go 1.21 or later in PATH (https://go.dev/dl)",
+    )
 }
 
 /// Whether this Go can build the servers. From 1.21 on, it gets the version that a program needs by itself.

@@ -4,7 +4,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
-use crate::{lab, test, tool};
+use crate::{lab, tool};
 
 /// Version to install if cargo-semver-checks is missing. It has to know the format of this Rust's rustdoc.
 const TOOL: &str = "0.51.0";
@@ -36,7 +36,6 @@ pub struct Args {
 ///
 /// Fails if cargo-semver-checks cannot be installed or started. A breaking change only changes the exit code.
 pub fn run(args: &Args) -> Result<ExitCode> {
-    lab::install(test::BUILD)?;
     let status = Command::new(tool::installed("cargo-semver-checks", TOOL)?)
         .args(["semver-checks", "--baseline-rev", &args.base])
         // By the version numbers alone, a new 0.x would be allowed to break anything.

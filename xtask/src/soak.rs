@@ -77,7 +77,7 @@ struct Figures {
 /// Runs the test and prints a table of the results.
 ///
 /// # Errors
-/// Fails if a check does. The output of all runs of kbo is in target/lab/ssh-runs.
+/// Fails if a check does. The output of all runs of kbo is in `ssh-runs` among the lab's files.
 pub fn run(args: &Args) -> Result<ExitCode> {
     let program = crate::test::kbo_program()?;
     let was_up = Lab::open(Kind::Ssh).is_ok();

@@ -15,7 +15,10 @@ use crate::e2e::{self, Choice, Tally};
 use crate::lab::{self, Kind};
 use crate::{dist, reference, restic, s3, tidy, unit};
 use ahead::Ahead;
-pub(crate) use build::{artefacts, cargo_command, example, kbo_for_benchmarks, kbo_for_demo, kbo_program, under_test};
+pub(crate) use build::{
+    artefacts, benchmark, cargo_command, command_without_cargo, example, kbo_for_benchmarks, kbo_for_demo, kbo_program,
+    under_test, xtask_program,
+};
 use near::Near;
 use starts::Starts;
 pub(crate) use summary::minutes;
@@ -64,17 +67,17 @@ pub enum Suite {
     Build,
     /// Whether docs/reference is up to date.
     Reference,
-    /// The lab's image and client (needs root).
+    /// The lab's image and client.
     Lab,
     /// Unit, property and conformance tests, including those that need sshd and a container engine.
     Unit,
-    /// kbo on one combined node, several cases at once (needs root).
+    /// kbo on one combined node, several cases at once.
     Single,
-    /// kbo on clusters of containers on one engine (needs root).
+    /// kbo on clusters of containers on one engine.
     Docker,
-    /// kbo on clusters of VMs, over SSH (needs root).
+    /// kbo on clusters of VMs, over SSH.
     Ssh,
-    /// kbo on a Kubernetes (needs root and micromamba).
+    /// kbo on a Kubernetes (needs micromamba and hybrid cgroups).
     Kubernetes,
     /// Lints.
     Clippy,
@@ -84,7 +87,7 @@ pub enum Suite {
     Doc,
     /// Repositories in a bucket, on a real S3 server. `cargo xtask s3` has other servers.
     S3,
-    /// The package, installed in a clean container (needs root).
+    /// The package, installed in a clean container.
     Dist,
     /// The repository's tests with a newer restic, which is built from source (needs Go).
     Restic,
@@ -110,6 +113,10 @@ impl Suite {
             Self::Docker => "end-to-end tests, docker",
             Self::Kubernetes => "end-to-end tests, kubernetes",
         }
+    }
+
+    fn needs_lab(self) -> bool {
+        self.is_end_to_end() || matches!(self, Self::Lab | Self::S3 | Self::Dist | Self::Restic)
     }
 
     fn is_end_to_end(self) -> bool {
@@ -143,38 +150,12 @@ pub struct Args {
     base: String,
 }
 
-/// Programs that the tests need, besides those of the lab.
-pub(crate) const PROGRAMS: &[(&str, &str)] = &[
-    ("sshd", "openssh-server"),
-    ("ssh-keygen", "openssh-client"),
-    ("zstd", "zstd"),
-    ("tar", "tar"),
-    ("jq", "jq"),
-    ("sudo", "sudo"),
-    ("useradd", "passwd"),
-    ("dockerd", "docker.io"),
-    ("systemd-analyze", "systemd"),
-    ("cron", "cron"),
-    ("mkfs.ext4", "e2fsprogs"),
-    ("mkfs.xfs", "xfsprogs"),
-    ("fsfreeze", "util-linux"),
-    // kbo's keystores are compared with those of other programs. The tests install pyjks, which compiles an
-    // extension.
-    ("openssl", "openssl"),
-    ("keytool", "default-jdk-headless"),
-    ("python3-config", "python3-dev"),
-    ("python3-config", "python3-venv"),
-    // The second opinions on a repository; modules count by their files.
-    ("restic", "restic"),
-    (
-        "/usr/lib/python3/dist-packages/cryptography/__init__.py",
-        "python3-cryptography",
-    ),
-    (
-        "/usr/lib/python3/dist-packages/zstandard/__init__.py",
-        "python3-zstandard",
-    ),
-];
+impl Args {
+    pub(crate) fn needs_lab(&self) -> bool {
+        let is_served = |suite: &Suite| suite.needs_lab() || *suite == Suite::Unit;
+        !self.list && (self.suite.is_empty() || self.suite.iter().any(is_served))
+    }
+}
 
 /// What building kbo needs besides Rust and a C compiler, because OpenSSL is built from source. `cpan` indicates a
 /// complete Perl. The configure script of librdkafka insists on a C++ compiler.
@@ -220,7 +201,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         );
     }
     let starts = Starts::begin();
-    lab::install(BUILD)?;
     let is_whole = args.suite.is_empty() && args.case.is_empty() && !args.fast;
     let play = |suites: &[Suite]| {
         let mut summary = Summary::default();
@@ -238,27 +218,18 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let lab = is_whole.then(Ahead::lab);
     let mut summary = play(FIRST);
     lab.into_iter().for_each(Ahead::end);
-    let mut rest = || {
-        summary.add(play(SECOND));
-        let lints = is_whole.then(Ahead::lints);
-        // Long cases, which a name selects too, measure times and restart the engine.
-        if is_whole {
-            for lane in std::thread::scope(|scope| LANES.map(|lane| scope.spawn(|| play(lane))).map(|lane| lane.join()))
-            {
-                summary.add(lane.ok().context("a suite has panicked")?);
-            }
-        } else {
-            summary.add(play(&LANES.concat()));
+    summary.add(play(SECOND));
+    let lints = is_whole.then(Ahead::lints);
+    // Long cases, which a name selects too, measure times and restart the engine.
+    if is_whole {
+        for lane in std::thread::scope(|scope| LANES.map(|lane| scope.spawn(|| play(lane))).map(|lane| lane.join())) {
+            summary.add(lane.ok().context("a suite has panicked")?);
         }
-        lints.into_iter().for_each(Ahead::end);
-        summary.add(play(&[ALONE, LAST, LONG].concat()));
-        Ok(())
-    };
-    // With one engine for all suites, the image is loaded once.
-    match is_whole && lab::possible().is_ok() {
-        true => lab::with_engine(rest)?,
-        false => rest()?,
+    } else {
+        summary.add(play(&LANES.concat()));
     }
+    lints.into_iter().for_each(Ahead::end);
+    summary.add(play(&[ALONE, LAST, LONG].concat()));
     Ok(summary.conclude(ci, starts))
 }
 
@@ -290,7 +261,7 @@ fn near(base: &str) -> Result<ExitCode> {
     for suite in [Suite::Fmt, Suite::Tidy] {
         summary.stage(suite, |tally| suite.play(&choice, tally));
     }
-    summary.stage(Suite::Unit, |_| near.run().into());
+    summary.stage(Suite::Unit, |tally| near.run(&mut tally.left_out).into());
     for suite in [&LANES.concat(), ALONE].concat() {
         if !choice.names.is_empty() && suite.has_any(&choice) {
             summary.stage(suite, |tally| suite.play(&choice, tally));
@@ -299,9 +270,8 @@ fn near(base: &str) -> Result<ExitCode> {
     Ok(summary.conclude(false, starts))
 }
 
-/// Installs and builds what all tests need.
+/// Builds what all tests need.
 pub(crate) fn prepare() -> Result<()> {
-    lab::install(&[BUILD, PROGRAMS].concat())?;
     artefacts()?;
     lab::prepare()
 }
@@ -320,12 +290,11 @@ impl Suite {
     }
 
     fn play(self, choice: &Choice, tally: &mut Tally) -> Ended {
-        if self.is_end_to_end() || matches!(self, Self::Lab | Self::Dist) {
-            let possible = lab::possible().and_then(|()| lab::install(PROGRAMS));
-            let of_suite = || (self == Self::Kubernetes).then(lab::Kubernetes::possible).transpose();
-            if let Err(error) = possible.and_then(|()| of_suite()) {
-                return Ended::NotRun(format!("{error:#}"));
-            }
+        let of_suite = || (self == Self::Kubernetes).then(lab::Kubernetes::possible).transpose();
+        if self.needs_lab()
+            && let Err(lack) = lab::possible().and_then(|()| of_suite())
+        {
+            return Ended::NotRun(lack.to_string());
         }
         let mut count = |played: Result<Tally>| {
             let played = played.inspect_err(|_| tally.failed.push(self.title().to_owned()))?;
@@ -340,7 +309,7 @@ impl Suite {
             Self::Build => artefacts().map(drop),
             Self::Reference => reference::check(),
             Self::Lab => lab::prepare(),
-            Self::Unit => unit::suite(),
+            Self::Unit => unit::built().and_then(|programs| unit::run(&programs, &mut tally.left_out)),
             Self::Single => count(e2e::single::suite(choice)),
             Self::Docker => count(lab::with_engine(|| e2e::suite(Kind::Docker, choice))),
             Self::Ssh => count(e2e::suite(Kind::Ssh, choice)),

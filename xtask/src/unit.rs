@@ -1,8 +1,10 @@
 //! Runs the test programs, several at once.
 
 mod long;
+mod needs;
 mod program;
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -12,8 +14,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::lab;
-use crate::test::{NICE, PROGRAMS};
+use crate::lab::{self, Lack};
+use crate::test::NICE;
 pub(crate) use long::{LONG, Long};
 pub(crate) use program::{Program, built};
 
@@ -29,21 +31,18 @@ const ON_THE_ENGINE: [&str; 2] = ["agent_process", "docker_carrier"];
 /// Programs that take long and mostly wait, for timeouts and other processes. They start first, with more threads.
 const WAITING: [&str; 3] = ["program", "ssh_carrier", "kbo_transport"];
 
-/// Runs all test programs.
-pub(crate) fn suite() -> Result<()> {
-    lab::install(PROGRAMS)?;
-    let programs = built()?;
-    // The Docker carrier is tried on a real engine.
-    lab::with_engine(|| run(&programs))
-}
+/// How a test says that it has left itself out, as `kbo_testing::needs` prints it.
+const LEFT_OUT: &str = "NOT RUN: ";
 
-/// Runs the programs, without their long tests.
+/// Runs the programs, without their long tests. Adds what could not run here to `left_out`.
 ///
 /// # Errors
 ///
 /// Fails if a test does, or if a test program crashed.
-pub(crate) fn run(programs: &[Program]) -> Result<()> {
-    run_in(&logs()?, programs)
+pub(crate) fn run(programs: &[Program], left_out: &mut Vec<String>) -> Result<()> {
+    let mut run = || run_in(&logs()?, programs, left_out);
+    // The Docker carrier is tried on a real engine.
+    if lab::is_inside() { lab::with_engine(run) } else { run() }
 }
 
 /// Runs tests of the long tier.
@@ -52,15 +51,23 @@ pub(crate) fn run(programs: &[Program]) -> Result<()> {
 ///
 /// Fails if one of them does, or if there is none.
 pub(crate) fn run_long(tests: &Long) -> Result<()> {
-    let program = built()?.into_iter().find(|program| program.title() == tests.program);
-    let program = program.with_context(|| format!("there is no test program {}", tests.program))?;
+    let mut variables = Vec::from_iter(tests.size.map(|(name, size)| (name, size.into())));
+    if tests.filter.contains("bucket::") {
+        variables.push(crate::s3::for_tests(crate::s3::Server::default())?);
+    }
+    run_part(tests.program, &[tests.filter], &variables)
+}
+
+/// Runs the tests that these arguments select. If one leaves itself out, the error is a [`Lack`].
+pub(crate) fn run_part(title: &str, arguments: &[&str], variables: &[(&str, OsString)]) -> Result<()> {
+    let program = built()?.into_iter().find(|program| program.title() == title);
+    let program = program.with_context(|| format!("there is no test program {title}"))?;
     let mut command = program.command();
-    // With CI=true, a test that lacks something fails instead of leaving itself out.
-    command.arg(tests.filter).env("CI", "true").envs(tests.size);
+    command.args(arguments).envs(variables.iter().cloned());
     let outcome = attempt(&logs()?, &program, command)?;
     ensure!(outcome.passed, "tests failed: {}", outcome.failed.join(", "));
-    ensure!(outcome.count > 0, "no test is named {}", tests.filter);
-    Ok(())
+    ensure!(outcome.count > 0, "no test is named {}", arguments.join(" "));
+    Ok(Lack::unless(outcome.left_out.is_empty(), &outcome.left_out.join("; "))?)
 }
 
 /// The folder with the output of each program.
@@ -70,15 +77,24 @@ fn logs() -> Result<PathBuf> {
     Ok(logs)
 }
 
-fn run_in(logs: &Path, programs: &[Program]) -> Result<()> {
+fn run_in(logs: &Path, programs: &[Program], left_out: &mut Vec<String>) -> Result<()> {
     let named =
         |(program, outcome): &(&Program, Outcome)| format!("{} [{}]", program.title(), outcome.failed.join(", "));
-    let failed: Vec<String> = at_once(logs, programs)?.iter().map(named).collect();
+    let ended = at_once(logs, programs)?;
+    for (program, outcome) in &ended {
+        left_out.extend(
+            outcome
+                .left_out
+                .iter()
+                .map(|what| format!("{} {what}", program.title())),
+        );
+    }
+    let failed: Vec<String> = ended.iter().filter(|(_, outcome)| !outcome.passed).map(named).collect();
     ensure!(failed.is_empty(), "tests failed: {}", failed.join(", "));
     Ok(())
 }
 
-/// Runs every program once, and returns those that failed.
+/// Runs every program once.
 fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program, Outcome)>> {
     let is_among = |names: &[&str], name: &str| names.contains(&name);
     let (computing, others): (Vec<_>, Vec<_>) = programs.iter().partition(|one| is_among(&COMPUTING, &one.package));
@@ -91,17 +107,20 @@ fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program,
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let threads = format!("--test-threads={}", 2 * processors);
     let work = |programs: &mut dyn Iterator<Item = &'a Program>| {
-        let mut failures = vec![];
+        let mut outcomes = vec![];
         for program in programs {
             let more = is_among(&WAITING, &program.name).then_some(threads.as_str());
             let mut command = program.command();
             command.args(more).args(long::skipped(&program.title()));
-            let outcome = attempt(logs, program, command)?;
-            if !outcome.passed {
-                failures.push((program, outcome));
-            }
+            let unmet = needs::unmet(&program.title());
+            command.args(unmet.iter().flat_map(|(part, _)| ["--skip", part]));
+            let mut outcome = attempt(logs, program, command)?;
+            outcome
+                .left_out
+                .extend(unmet.iter().map(|(part, lack)| format!("{part}*: {lack}")));
+            outcomes.push((program, outcome));
         }
-        anyhow::Ok(failures)
+        anyhow::Ok(outcomes)
     };
     std::thread::scope(|scope| {
         let mut lanes = vec![
@@ -113,11 +132,11 @@ fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program,
             scope.spawn(|| work(&mut on_the_engine.into_iter().chain(std::iter::from_fn(next)))),
         ];
         lanes.extend((1..AT_ONCE).map(|_| scope.spawn(|| work(&mut std::iter::from_fn(next)))));
-        let mut failures = vec![];
+        let mut outcomes = vec![];
         for lane in lanes {
-            failures.extend(lane.join().ok().context("a thread has panicked")??);
+            outcomes.extend(lane.join().ok().context("a thread has panicked")??);
         }
-        Ok(failures)
+        Ok(outcomes)
     })
 }
 
@@ -129,6 +148,8 @@ struct Outcome {
     failed: Vec<String>,
     /// How many tests it has begun.
     count: usize,
+    /// The tests that did not run, each with the reason.
+    left_out: Vec<String>,
 }
 
 /// Runs a program, and prints its output in one piece.
@@ -170,6 +191,10 @@ fn read(lines: impl Iterator<Item = String>) -> Outcome {
             .strip_prefix("running ")
             .and_then(|rest| rest.split(' ').next()?.parse().ok());
         outcome.count += count.unwrap_or(0);
+        let left_out = line.split_once(LEFT_OUT).map(|(_, what)| what.to_owned());
+        outcome
+            .left_out
+            .extend(left_out.filter(|what| !outcome.left_out.contains(what)));
     }
     outcome
 }
@@ -192,6 +217,19 @@ mod tests {
     }
 
     #[test]
+    fn a_test_that_leaves_itself_out_is_named() {
+        let (temp, mut left_out) = (tempfile::tempdir().unwrap(), vec![]);
+        let programs = [Program::script(
+            temp.path(),
+            "kbo",
+            "tests",
+            "echo '..NOT RUN: a::one: no sshd'",
+        )];
+        run_in(temp.path(), &programs, &mut left_out).unwrap();
+        assert_eq!(left_out, ["kbo/tests a::one: no sshd"]);
+    }
+
+    #[test]
     fn programs_run_at_once_unless_they_share_the_engine() {
         let temp = tempfile::tempdir().unwrap();
         let script = |package, name, script: &str| Program::script(temp.path(), package, name, script);
@@ -205,7 +243,7 @@ mod tests {
             script("kbo-transport", ON_THE_ENGINE[0], alone),
             script("kbo-transport", ON_THE_ENGINE[1], alone),
         ];
-        run_in(temp.path(), &programs).unwrap();
+        run_in(temp.path(), &programs, &mut vec![]).unwrap();
         for name in ON_THE_ENGINE {
             assert!(temp.path().join(name).with_extension("ran").exists(), "{name}");
         }
@@ -216,7 +254,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let verdict = |script: &str| {
             let programs = [Program::script(temp.path(), "kbo", "tests", script)];
-            run_in(temp.path(), &programs).unwrap_err().to_string()
+            run_in(temp.path(), &programs, &mut vec![]).unwrap_err().to_string()
         };
         let once = "mkdir failed || exit 0; printf 'running 2 tests\\nfailures:\\n    a::one\\n'; exit 101";
         assert_eq!(verdict(once), "tests failed: kbo/tests [a::one]");

@@ -284,7 +284,7 @@ fn entries_with_extended_attributes_are_listed() {
     for name in names {
         let flags = rustix::fs::XattrFlags::empty();
         if let Err(error) = rustix::fs::setxattr(machine.data().join(name), "user.team", b"data", flags) {
-            return eprintln!("skipped: this filesystem has no extended attributes: {error}");
+            return kbo_testing::needs::left_out(&format!("this filesystem has no extended attributes: {error}"));
         }
     }
     assert_eq!(facts::dir_facts(&machine.dirs[0]).with_attributes, names);

@@ -30,7 +30,6 @@ struct Mounted {
 
 impl Mounted {
     /// Needs root and the filesystem's mkfs. Without them the tests are skipped, except on CI, where that is a failure.
-    #[expect(clippy::print_stderr, reason = "reports a skipped test")]
     fn new(disk: Disk) -> Option<Self> {
         let machine = Machine::empty();
         let at = machine.data();
@@ -45,8 +44,7 @@ impl Mounted {
             Disk::Itself => ran("mount", &[Path::new("--bind"), &at, &at]),
         };
         if !is_mounted {
-            assert!(std::env::var_os("CI").is_none(), "cannot mount {disk:?} here");
-            eprintln!("SKIPPED: cannot mount {disk:?} here");
+            kbo_testing::needs::left_out(&format!("cannot mount {disk:?} here"));
             return None;
         }
         // The loop device keeps the file alive.

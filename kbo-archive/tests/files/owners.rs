@@ -27,7 +27,11 @@ fn refused(path: &Path) -> String {
 
 /// Only root can create files of other users.
 fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        kbo_testing::needs::left_out("a part of it needs root");
+    }
+    is_root
 }
 
 #[test]

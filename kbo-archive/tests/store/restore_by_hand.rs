@@ -14,7 +14,10 @@ const DOCUMENT: &str = include_str!("../../../docs/restore-by-hand.md");
 
 /// The document's commands, in order. Those that need jq run only if it is installed; on CI it must be.
 fn commands() -> Vec<&'static str> {
-    let has_jq = std::env::var_os("CI").is_some() || Command::new("jq").arg("--version").output().is_ok();
+    let has_jq = Command::new("jq").arg("--version").output().is_ok();
+    if !has_jq {
+        kbo_testing::needs::left_out("a part of it needs jq");
+    }
     let blocks = DOCUMENT.split("\n```").collect::<Vec<_>>();
     let is_wanted = |block: &&str| block.starts_with("sh\n") || (has_jq && block.starts_with("sh jq\n"));
     blocks

@@ -12,7 +12,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: &[S], dir: 
     let output = Command::new(program).args(args).current_dir(dir).output();
     let output = output.unwrap_or_else(|error| {
         panic!(
-            "cannot run {program:?} ({error}): install openssl, a JDK, and python3 with venv; `cargo xtask test` does"
+            "cannot run {program:?} ({error}): install openssl, a JDK, and python3 with venv; the lab of `cargo xtask test` has them"
         )
     });
     assert!(
@@ -55,7 +55,12 @@ fn install_pyjks() -> PathBuf {
     let made = target.join("pyjks");
     run(
         "python3",
-        &[OsStr::new("-m"), OsStr::new("venv"), made.as_os_str()],
+        &[
+            OsStr::new("-m"),
+            OsStr::new("venv"),
+            OsStr::new("--clear"),
+            made.as_os_str(),
+        ],
         target,
     );
     let install = [

@@ -118,9 +118,11 @@ async fn the_files_of_a_companion_are_neither_dropped_nor_taken_for_kafkas() {
         .args("restore latest --quiet --no-cache -p password -t out -r".split(' '))
         .arg(repository(&second));
     let status = restic.current_dir(home).status();
-    if status.is_ok() || std::env::var_os("CI").is_some() {
-        assert!(status.unwrap().success());
+    if let Ok(status) = status {
+        assert!(status.success());
         assert_unpacked(&home.join("out/nodes/db/data"));
+    } else {
+        kbo_testing::needs::left_out("a part of it needs restic");
     }
 }
 

@@ -192,8 +192,7 @@ fn log(path: &Path) -> String {
 fn a_log_on_a_full_disk_fails_no_run_and_is_said_to_lack_lines() {
     let scene = Scene::new();
     let Some(small) = Small::new(&scene) else {
-        assert!(std::env::var_os("CI").is_none(), "no filesystem can be mounted here");
-        eprintln!("NOT RUN: no filesystem can be mounted here");
+        kbo_testing::needs::left_out("no filesystem can be mounted here");
         return;
     };
     let file = small.0.join("kbo.log");

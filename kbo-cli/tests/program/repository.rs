@@ -463,6 +463,8 @@ fn passwords_are_added_listed_and_removed_and_the_published_one_is_said_to_be() 
         .output()
     {
         assert!(restic.status.success());
+    } else {
+        kbo_testing::needs::left_out("a part of it needs restic");
     }
 }
 

@@ -442,8 +442,7 @@ async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
 #[tokio::test]
 async fn on_a_frozen_disk_the_run_goes_on_the_lock_names_who_waits_and_nothing_is_committed_after_the_thaw() {
     let Some(disk) = Disk::new() else {
-        assert!(std::env::var_os("CI").is_none(), "no filesystem can be mounted here");
-        eprintln!("NOT RUN: no filesystem can be mounted here");
+        kbo_testing::needs::left_out("no filesystem can be mounted here");
         return;
     };
     let root = disk.mount.join("cold");
@@ -485,8 +484,7 @@ async fn on_a_frozen_disk_the_run_goes_on_the_lock_names_who_waits_and_nothing_i
 #[test]
 fn an_import_into_a_frozen_store_says_so_ends_by_one_signal_and_leaves_no_backup() {
     let Some(disk) = Disk::new() else {
-        assert!(std::env::var_os("CI").is_none(), "no filesystem can be mounted here");
-        eprintln!("NOT RUN: no filesystem can be mounted here");
+        kbo_testing::needs::left_out("no filesystem can be mounted here");
         return;
     };
     let temp = tempfile::tempdir().unwrap();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,6 +21,7 @@ use kbo_core::ports::stream::{Query, Response};
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_core::secret::Secret;
 use kbo_repository::{Backend, Directory, Entry, Kind, Repository, Store};
+pub(crate) use kbo_testing::needs::left_out as skipped;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
@@ -530,20 +530,10 @@ pub(crate) fn files(scene: &Scene, folder: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Says that a test was skipped, past the test harness, which would hide it.
-pub(crate) fn skipped(why: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {why}");
-}
-
 /// Whether a program that a test needs is there. On CI nothing is left out.
 pub(crate) fn has(program: &str, arguments: &[&str]) -> bool {
     let found = Command::new(program).args(arguments).output();
     let is_there = found.is_ok_and(|output| output.status.success());
-    assert!(
-        is_there || std::env::var_os("CI").is_none(),
-        "`{program} {}` does not work here, and on CI nothing is left out",
-        arguments.join(" ")
-    );
     if !is_there {
         skipped(&format!("`{program} {}` does not work here", arguments.join(" ")));
     }

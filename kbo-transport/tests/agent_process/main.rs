@@ -285,9 +285,7 @@ fn docker(arguments: &[&str]) -> Option<String> {
 
 async fn a_real_engine_obeys() {
     if !Path::new(DOCKER_SOCKET).exists() || docker(&["version"]).is_none() {
-        let why = format!("no Docker engine answers at {DOCKER_SOCKET}");
-        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{why}");
-        println!("a real engine obeys: SKIPPED, {why}");
+        kbo_testing::needs::left_out(&format!("no Docker engine answers at {DOCKER_SOCKET}"));
         return;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -50,7 +50,9 @@ impl Systemd {
             .map(String::as_str)
             .chain(fixed.split_whitespace())
             .collect();
-        let boot = "read -r go < $0; mount -t cgroup2 none /sys/fs/cgroup && exec /usr/lib/systemd/systemd";
+        let boot = "read -r go < $0; cd /sys/fs; \
+            if [ -e cgroup/cgroup.controllers ]; then mount -o remount,bind,rw cgroup; else mount -t cgroup2 none cgroup; fi \
+            && exec /usr/lib/systemd/systemd";
         let gate = format!("{dir}/gate");
         assert!(
             std::process::Command::new("mkfifo")

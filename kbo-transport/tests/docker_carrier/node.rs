@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -65,11 +64,7 @@ impl Node {
         match started {
             Ok(node) => Some(node),
             Err(missing) => {
-                let why = format!("no container engine for this test: {missing}");
-                assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{why}");
-                // Write directly to stderr, because the test harness captures the output of macros and would hide a
-                // skipped test.
-                let _ = writeln!(std::io::stderr(), "SKIPPED: {why}");
+                kbo_testing::needs::left_out(&format!("no container engine for this test: {missing}"));
                 None
             }
         }

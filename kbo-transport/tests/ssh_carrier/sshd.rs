@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+pub(crate) use kbo_testing::needs::left_out as skipped;
 use kbo_transport::carrier::AgentPipe;
 use kbo_transport::ssh::{Identity, SshCarrier, SshSettings};
 use tempfile::TempDir;
@@ -48,12 +49,11 @@ impl Sshd {
 
     /// The same, with additional files in its directory.
     pub(crate) fn start_with(options: &str, prepare: impl FnOnce(&Path)) -> Option<Self> {
+        kbo_testing::needs::lab().then_some(())?;
         match Self::try_start(options, prepare) {
             Ok(sshd) => Some(sshd),
             Err(missing) => {
-                skipped(&format!(
-                    "no sshd for this test: {missing} (apt-get install openssh-server)"
-                ));
+                skipped(&format!("no sshd for this test: {missing}"));
                 None
             }
         }
@@ -201,15 +201,12 @@ impl Someone {
     pub(crate) const PASSWORD: &'static str = "correct horse $(touch x) 'battery\"";
 
     pub(crate) fn new(name: &'static str) -> Option<Self> {
-        let made = user() == "root"
-            && Command::new("useradd")
-                .args(["-m", "-s", "/bin/sh", name])
-                .output()
-                .is_ok_and(|made| made.status.success());
-        if !made {
-            skipped("creating users requires root and useradd");
-            return None;
-        }
+        kbo_testing::needs::lab().then_some(())?;
+        let made = Command::new("useradd")
+            .args(["-m", "-s", "/bin/sh", name])
+            .output()
+            .is_ok_and(|made| made.status.success());
+        assert!(made, "cannot create the user {name}");
         let someone = Self(name);
         let mut child = Command::new("chpasswd").stdin(Stdio::piped()).spawn().unwrap();
         let line = format!("{name}:{}\n", Self::PASSWORD);
@@ -319,13 +316,6 @@ pub(crate) fn keygen(kind: &str, path: &Path, passphrase: &str) {
 pub(crate) fn user() -> String {
     let id = Command::new("id").arg("-un").output().unwrap();
     String::from_utf8(id.stdout).unwrap().trim().to_owned()
-}
-
-/// Reports a test that cannot run here. Fails in CI, where everything should be available.
-pub(crate) fn skipped(why: &str) {
-    assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "{why}");
-    // Write directly to stderr, because the test harness captures the output of macros and would hide a skipped test.
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {why}");
 }
 
 /// Reads all data until end of file.

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A real one-node Kubernetes in namespaces of its own (net, mount, pid, uts, ipc, cgroup). Run as root. It has no route outside.
+# A real one-node Kubernetes in namespaces of its own (net, mount, pid, uts, ipc, cgroup). Run it in the sandbox. It has no route outside.
 #   cluster.sh tools           download the programs (conda-forge, Debian 13) into $KUBE_HOME
 #   cluster.sh up              start
 #   cluster.sh import TAG      take an image from Docker
@@ -9,7 +9,7 @@
 #   cluster.sh net CMD...      run a command in the cluster's network, with its DNS
 #   cluster.sh down            end everything, remove state and cgroups
 set -euo pipefail
-SELF=$(readlink -f "$0"); H=${KUBE_HOME:?a scratch folder}; S=$H/state; CG=kbo-kube; API=10.96.0.1
+SELF=$(readlink -f "$0"); H=${KUBE_HOME:?a folder for the programs}; S=/var/lab/state; CG=kbo-kube; API=10.96.0.1
 export PATH=$H/deb/usr/bin:$H/k8s/bin:$PATH
 hierarchies() { awk '$3 ~ /^cgroup2?$/ && $2 ~ "^/sys/fs/cgroup/[^/]+$" {print $2}' /proc/mounts | sort -u; }
 init_pid() { cat /proc/"$(cat "$S/pid")"/task/*/children | tr -d ' '; }
@@ -22,13 +22,12 @@ tools)
   MAMBA_ROOT_PREFIX=$H/mamba micromamba create -q -y -p "$H/k8s" -c conda-forge \
     kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd cni-plugins runc coredns
   mkdir -p "$H"/apt/{lists/partial,cache/archives/partial} "$H/debs"; : > "$H/apt/status"
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(apt-get indextargets --format '$(REPO_URI)' | grep -i debian | head -1) trixie main" > "$H/apt/sources.list"
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(cut -d' ' -f2 /etc/apt/sources.list) trixie main" > "$H/apt/sources.list"
   O=(-o Dir::Etc::SourceList="$H/apt/sources.list" -o Dir::Etc::SourceParts=/nonexistent -o Dir::State::Lists="$H/apt/lists"
      -o Dir::Cache="$H/apt/cache" -o Dir::State::status="$H/apt/status" -o APT::Sandbox::User=root)
   apt-get -q "${O[@]}" update; cd "$H/debs"; apt-get -q "${O[@]}" download containerd busybox-static tini
   for d in *.deb; do dpkg-deb -x "$d" "$H/deb"; done; touch "$H/complete";;
 up) [ ! -e "$S" ] || { echo "run down first" >&2; exit 1; }
-  [ -n "$(hierarchies)" ] || { echo "written for the hybrid layout of cgroups" >&2; exit 1; }
   mkdir -p "$S"/{bin,lib,log,cni,sysctl,cg,pv,pause/root/bin}; cd "$S"
   key ca /CN=lab
   key all /CN=admin/O=system:masters -CA ca.crt -CAkey ca.key -addext "subjectAltName=IP:$API" -addext basicConstraints=CA:FALSE

@@ -19,7 +19,6 @@ const SIDE_BY_SIDE: u32 = 16;
 const IN_ALL: usize = 500;
 
 pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
-    lab::install(&[("kcat", "kcat")])?;
     let site = Site::new(Kind::Docker, &smallest(Kind::Docker, 1), 6, 1)?;
     let bench = Bench {
         kbo: Kbo::release(&site.lab)?,

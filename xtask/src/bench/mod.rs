@@ -81,7 +81,7 @@ pub struct Args {
     kubernetes: bool,
     /// Instead run the benchmarks that need no cluster: archive, verify and unpack on this machine
     #[arg(long)]
-    local: bool,
+    pub(crate) local: bool,
 }
 
 #[derive(clap::Subcommand)]
@@ -189,9 +189,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
 
 /// A benchmark of a crate, before its arguments. With the same packages for all, Cargo builds their dependencies only once.
 fn cargo_bench(name: &str) -> Result<Command> {
-    let mut command = crate::test::cargo_command()?;
-    command.args(["bench", "-p", "kbo-cli", "-p", "kbo-archive", "--bench", name, "--"]);
-    Ok(command)
+    crate::test::benchmark(name, &["--profile=bench", "-p", "kbo-cli", "-p", "kbo-archive"])
 }
 
 /// Returns the median; the upper one if the count is even.

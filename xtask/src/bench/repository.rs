@@ -28,12 +28,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    lab::install(&[
-        ("restic", "restic"),
-        ("borg", "borgbackup"),
-        ("zstd", "zstd"),
-        ("sshd", "openssh-server"),
-    ])?;
+    lab::install(&[("borg", "borgbackup")])?;
     let mut programs = "restic".to_owned();
     if let Some(given) = &args.newer_restic {
         let program = match given {

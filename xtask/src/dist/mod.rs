@@ -17,9 +17,9 @@ use crate::{lab, say, test};
 /// `cargo xtask dist`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Then install kbo in every way, and back up and restore a node with each (needs root)
+    /// Then install kbo in every way, and back up and restore a node with each, in the lab
     #[arg(long)]
-    check: bool,
+    pub(crate) check: bool,
 }
 
 /// Programs needed for packaging, besides those that every build needs.
@@ -109,7 +109,6 @@ fn emptied(folder: PathBuf) -> Result<PathBuf> {
 
 /// Builds the packages and returns those for this machine.
 fn make(purpose: For) -> Result<Made> {
-    lab::install(test::BUILD)?;
     lab::install(PROGRAMS)?;
     let folder = crate::target_dir()?.join("dist");
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
@@ -197,7 +196,11 @@ impl Target {
                 self.triple
             )));
         }
-        let has_linker = self.is_here() || Command::new(self.linker).arg("--version").output().is_ok();
+        let has_linker = self.is_here()
+            || Command::new(self.linker)
+                .arg("--version")
+                .output()
+                .is_ok_and(|told| told.status.success());
         Ok((!has_linker).then(|| format!("the linker {} is not installed", self.linker)))
     }
 

@@ -21,7 +21,6 @@ struct Project<'a> {
 
 /// Needs an engine. The tests try the archive and the image; the other ways take another build.
 pub(super) fn work(made: &Made, purpose: For) -> Result<()> {
-    lab::install(&[("kcat", "kcat")])?;
     let node = &Single::new(&Image::APACHE.provide(&Single::version())?)?;
     let folder = &emptied(node.dir()?)?;
     node.docker(&["load", "--input", &made.image.to_string_lossy()])?;
@@ -67,12 +66,9 @@ fn cargo_install(folder: &Path, what: &[&str]) -> Result<String> {
     cargo.args(["install", "--locked", "--git", &url]).args(what);
     cargo.arg("--root").arg(folder.join("cargo"));
     cargo.arg("--target-dir").arg(crate::target_dir()?.join("installed"));
-    output(
-        cargo
-            .env_remove("OPENSSL_SRC_PERL")
-            .env_remove("MAKEFILES")
-            .current_dir("/"),
-    )
+    // Cargo does not run as root.
+    fs::set_permissions(folder, std::os::unix::fs::PermissionsExt::from_mode(0o1777))?;
+    output(cargo.current_dir("/"))
 }
 
 impl Project<'_> {

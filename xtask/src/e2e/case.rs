@@ -4,6 +4,8 @@ use std::time::Instant;
 
 use anyhow::Result;
 
+use crate::lab::Lack;
+
 use super::World;
 
 /// The journeys of a shared cluster. A case belongs to the first, unless it says otherwise.
@@ -109,16 +111,33 @@ impl Choice {
 }
 
 /// How a check has ended. This is apart from the errors of the lab, which say nothing about kbo.
-pub(crate) type Verdict = Result<(), String>;
+pub(crate) type Verdict = Result<(), Miss>;
+
+/// Why a check has not passed. The text begins with its name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Miss {
+    Failed(String),
+    LeftOut(String),
+}
+
+impl Miss {
+    pub(crate) fn of(name: &str, error: &anyhow::Error) -> Self {
+        match error.downcast_ref::<Lack>() {
+            Some(lack) => Self::LeftOut(format!("{name}: {lack}")),
+            None => Self::Failed(format!("{name}: {error:#}")),
+        }
+    }
+}
 
 /// Prints how a case has ended, and returns that.
 pub(super) fn verdict(name: &str, begun: Instant, result: Result<()>) -> Verdict {
     let seconds = begun.elapsed().as_secs();
     match &result {
         Ok(()) => crate::say(&format!("{name} ... ok ({seconds} s)")),
+        Err(error) if error.is::<Lack>() => crate::say(&format!("{name} ... NOT RUN: {error:#}")),
         Err(error) => crate::say(&format!("{name} ... FAILED ({seconds} s): {error:#}")),
     }
-    result.map_err(|error| format!("{name}: {error:#}"))
+    result.map_err(|error| Miss::of(name, &error))
 }
 
 /// The cases by result.
@@ -127,18 +146,42 @@ pub(crate) struct Tally {
     pub(crate) passed: usize,
     /// The cases that failed, each with its error.
     pub(crate) failed: Vec<String>,
+    /// What did not run, each with the reason.
+    pub(crate) left_out: Vec<String>,
 }
 
 impl Tally {
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed.extend(other.failed);
+        self.left_out.extend(other.left_out);
     }
 
     pub(crate) fn count(&mut self, verdict: Verdict) {
         match verdict {
             Ok(()) => self.passed += 1,
-            Err(error) => self.failed.push(error),
+            Err(Miss::Failed(error)) => self.failed.push(error),
+            Err(Miss::LeftOut(why)) => self.left_out.push(why),
+        }
+    }
+
+    /// Names all that has not passed.
+    pub(crate) fn say_misses(&self) {
+        self.left_out
+            .iter()
+            .for_each(|what| crate::say(&format!("!! NOT RUN: {what}")));
+        self.failed
+            .iter()
+            .for_each(|case| crate::say(&format!("!! FAILED: {case:.700}")));
+    }
+}
+
+impl std::fmt::Display for Tally {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} passed, {} failed", self.passed, self.failed.len())?;
+        match self.left_out.len() {
+            0 => Ok(()),
+            count => write!(f, ", {count} skipped"),
         }
     }
 }

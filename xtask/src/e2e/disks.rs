@@ -48,6 +48,7 @@ pub(crate) struct Disk(pub(crate) String);
 impl Disk {
     /// Creates a filesystem of 4 GiB in a file and mounts it.
     pub(crate) fn mounted(world: &World, name: &str) -> Result<Self> {
+        crate::lab::require_loop_devices()?;
         let (image, mount) = (
             world.kbo.scratch().join(format!("{name}.img")),
             world.kbo.scratch().join(name),
@@ -74,6 +75,7 @@ impl Drop for Disk {
 
 /// Moves a node's directories to a separate disk.
 pub(crate) fn onto_a_disk(world: &World, node: &str) -> Result<()> {
+    crate::lab::require_loop_devices()?;
     inside(
         world,
         node,
@@ -89,6 +91,7 @@ pub(crate) fn onto_a_disk(world: &World, node: &str) -> Result<()> {
 /// Moves a node's data to a disk that is mounted directly at the log dir. A new ext4 has a `lost+found` there, which
 /// brokers ignore.
 pub(crate) fn at_the_log_dir(world: &World, node: &str, make: &str) -> Result<()> {
+    crate::lab::require_loop_devices()?;
     inside(
         world,
         node,

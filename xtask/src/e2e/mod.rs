@@ -53,7 +53,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::lab::{Kind, Lab, Shape};
-pub(crate) use case::{Case, Choice, Tally, Verdict};
+pub(crate) use case::{Case, Choice, Miss, Tally, Verdict};
 use case::{Journey, SIX_NODES, THREE_NODES, TWO_NODES, verdict};
 pub(crate) use store::{left_in_store, system};
 pub(crate) use world::{World, find, text};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 
 use super::kbo::{Ran, signal};
 use super::nodes::{self, wait_until};
@@ -22,10 +22,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 const POLICIES: [(usize, &str); 3] = [(1, "no"), (2, "unless-stopped"), (3, "always")];
 
 fn restarts(world: &mut World) -> Result<()> {
-    ensure!(
-        world.lab.may_restart_engine()?,
-        "this case restarts the engine, so the lab must have started it; stop dockerd first"
-    );
     let backup = world.full()?;
     for (number, policy) in POLICIES {
         set_policy(world, number, policy)?;

@@ -47,6 +47,12 @@ pub struct Args {
     table: bool,
 }
 
+impl Args {
+    pub(crate) fn needs_lab(&self) -> bool {
+        !self.list && !self.table
+    }
+}
+
 /// Time limit for the nodes to recover on their own after kbo was killed. Covers the idle timeout, the grace period
 /// and the undo.
 const ALONE: Duration = Duration::from_secs(120);
@@ -63,9 +69,17 @@ impl Cell {
         format!("{}/{}", self.phase.name, self.fault.name)
     }
 
+    /// What a release touches once each.
+    pub(crate) fn subjects(&self) -> Vec<String> {
+        vec![
+            format!("phase {}", self.phase.name),
+            format!("fault {}", self.fault.name),
+        ]
+    }
+
     /// Fails if this machine cannot have the cell's fault.
     pub(crate) fn is_possible(&self, stage: &Stage) -> Result<()> {
-        (self.fault.lacks)(stage).map_or(Ok(()), |lack| bail!("not possible here: {lack}"))
+        (self.fault.lacks)(stage).map_or(Ok(()), |lack| Err(lab::Lack::new(lack).into()))
     }
 
     /// Plays the cell, and records its row. After a failure the stage needs [`Stage::mend`].
@@ -141,7 +155,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     if cells.is_empty() {
         bail!("no such cell; list them with `cargo xtask faults --list`");
     }
-    lab::possible()?;
     let (mut stage, mut code) = (Stage::set()?, ExitCode::SUCCESS);
     if args.openssh {
         (stage.kbo, stage.uses_openssh) = (stage.kbo.with("KBO_SSH_CLIENT", "openssh"), true);

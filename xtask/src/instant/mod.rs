@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 
 use crate::e2e::World;
-use crate::lab::{self, Kind, Lab, Shape};
+use crate::lab::{Kind, Lab, Shape};
 use crate::{print, reliability, say};
 use around::Around;
 use rounds::Rounds;
@@ -58,7 +58,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         conclude(&table)?;
         return Ok(ExitCode::SUCCESS);
     }
-    lab::install(&[("zstd", "zstd")])?;
     let kind = if args.ssh { Kind::Ssh } else { Kind::Docker };
     let program = crate::test::kbo_program()?;
     let was_up = Lab::open(kind).is_ok();

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::shell::Output;
-use super::{engine, image, packages, require_root};
+use super::{engine, image};
 
 /// Temporary name of the image.
 const TAG: &str = "kbo-lab/debian:clean";
@@ -13,8 +13,6 @@ const TAG: &str = "kbo-lab/debian:clean";
 /// Runs a shell script in the container, without network. `mounts` are files and folders of this machine to mount
 /// read-only.
 pub(crate) fn in_debian(mounts: &[(&Path, &str)], script: &str, args: &[&str]) -> Result<Output> {
-    require_root()?;
-    packages::ensure(packages::COMMON)?;
     let base = image::debian()?;
     super::with_engine(|| {
         engine::docker()

@@ -10,8 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
+use super::paths;
 use super::shell::Cmd;
-use super::{packages, paths};
 
 /// The client, configured for one cluster.
 pub(super) struct Client {
@@ -251,12 +251,11 @@ impl Pool {
 /// with the classes.
 pub(super) fn compile(jars: &Path, version: &str) -> Result<PathBuf> {
     let source = paths::source("LabClient.java")?;
-    let classes = paths::cache_dir()?.join("classes").join(version);
-    let made = |file: &Path| fs::metadata(file).and_then(|found| found.modified()).ok();
-    if made(&classes.join(JAR)).is_some_and(|compiled| made(&source).is_some_and(|written| written < compiled)) {
+    let edition = format!("{version}-{:08x}", crc32c::crc32c(&fs::read(&source)?));
+    let classes = paths::cache_dir()?.join("classes").join(edition);
+    if classes.join(JAR).exists() {
         return Ok(classes);
     }
-    packages::ensure(packages::COMMON)?;
     let new = paths::cache_dir()?
         .join("classes")
         .join(format!("{version}.{}.new", std::process::id()));

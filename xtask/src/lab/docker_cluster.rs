@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::engine::{self, Engine, docker};
+use super::engine::{self, Storage, docker};
 use super::kafka::{self, Node};
-use super::shell::Cmd;
 use super::state::State;
-use super::{Kind, Shape, image, packages, paths};
+use super::{Kind, Shape, image, paths};
 
 /// Kafka's configuration directory in a container.
 const CONFIG: &str = "/etc/kafka";
 /// Kafka's `log.dirs` in a container.
 const DATA: &str = "/var/lib/kafka/data";
-/// Name of the network, and the label of all containers. The label's value is the directory of the lab's files.
+/// Name of the network, and the label of all containers.
 const NETWORK: &str = "kbo-lab";
 const LABEL: &str = "kbo.lab";
 const BRIDGE: &str = "kbo-lab0";
@@ -51,15 +50,10 @@ fn mount_point(volume: &str) -> Result<PathBuf> {
 
 /// Makes sure that an engine is running, loads the image and starts Kafka.
 pub(super) fn up(state: &State) -> Result<()> {
-    packages::ensure(packages::COMMON)?;
-    Engine::ensure()?;
+    engine::ensure(Storage::Disk)?;
     let tag = image::load(&state.kafka_version)?;
     let dir = paths::lab_dir(Kind::Docker)?;
     let nodes = kafka::nodes_of(Kind::Docker, &state.shape);
-    // An engine that was killed leaves its bridge, on which the namespaces of dead nodes still answer for their addresses.
-    if Path::new("/sys/class/net").join(BRIDGE).exists() && owner().is_none() {
-        Cmd::new("ip").args(["link", "delete", BRIDGE]).run()?;
-    }
     docker()
         .args([
             "network",
@@ -87,7 +81,7 @@ pub(super) fn up(state: &State) -> Result<()> {
     }
     crate::say(&format!("lab: starting {} containers", nodes.len()));
     for node in &nodes {
-        run_container(node, &nodes, &state.shape, &dir, &tag)?;
+        run_container(node, &nodes, &state.shape, &tag)?;
     }
     write_config(&dir, &nodes, &state.shape, &tag)
 }
@@ -100,7 +94,7 @@ fn mounts(node: &str, shape: &Shape) -> Result<Vec<String>> {
     Ok(std::iter::once(config).chain(data).collect())
 }
 
-fn run_container(node: &Node, nodes: &[Node], shape: &Shape, dir: &Path, tag: &str) -> Result<()> {
+fn run_container(node: &Node, nodes: &[Node], shape: &Shape, tag: &str) -> Result<()> {
     docker()
         .args([
             "run",
@@ -119,7 +113,7 @@ fn run_container(node: &Node, nodes: &[Node], shape: &Shape, dir: &Path, tag: &s
                 .iter()
                 .map(|other| format!("--add-host={}:{}", other.name, other.ip)),
         )
-        .args(["--label", &format!("{LABEL}={}", dir.display())])
+        .args(["--label", LABEL])
         .args([
             "--restart",
             "always",
@@ -180,35 +174,7 @@ fn write_config(dir: &Path, nodes: &[Node], shape: &Shape, tag: &str) -> Result<
     fs::write(dir.join("kbo.toml"), text).context("cannot write kbo.toml")
 }
 
-/// Returns the directory of the running lab with these names, whichever clone started it. Returns `None` if no name
-/// is in use.
-pub(super) fn owner() -> Option<String> {
-    if !engine::answers() {
-        return None;
-    }
-    let found = |args: &[&str]| docker().args(args).output().unwrap_or_default().trim().to_owned();
-    let format = format!("{{{{.Label \"{LABEL}\"}}}}");
-    let containers = found(&[
-        "ps",
-        "--all",
-        "--filter",
-        &format!("label={LABEL}"),
-        "--format",
-        &format,
-    ]);
-    if let Some(dir) = containers.lines().next() {
-        return Some(dir.to_owned());
-    }
-    let left = [
-        found(&["network", "ls", "--quiet", "--filter", &format!("name=^{NETWORK}$")]),
-        found(&["volume", "ls", "--quiet", "--filter", &format!("label={LABEL}")]),
-    ];
-    left.iter()
-        .any(|ids| !ids.is_empty())
-        .then(|| super::UNKNOWN_OWNER.to_owned())
-}
-
-/// Removes containers, volumes and the network by name and label. Stops the engine if the lab started it.
+/// Removes containers, volumes and the network by name and label.
 pub(super) fn down() -> Result<()> {
     if engine::answers() {
         let label = format!("label={LABEL}");
@@ -229,11 +195,11 @@ pub(super) fn down() -> Result<()> {
         )?;
         remove_network()?;
     }
-    engine::stop_ours()
+    Ok(())
 }
 
 /// Removes the network. If a container is removed while it starts, the engine sometimes keeps its endpoint. Disconnects
-/// such endpoints by name. If that does not help, restarts the engine, provided that the lab started it.
+/// such endpoints by name. If that does not help, restarts the engine.
 fn remove_network() -> Result<()> {
     let name = format!("name=^{NETWORK}$");
     let removed = || remove(&["network", "ls", "--quiet", "--filter", &name], &["network", "rm"]);
@@ -256,7 +222,7 @@ fn remove_network() -> Result<()> {
             .finish()?;
     }
     match removed() {
-        Err(_) if engine::is_the_labs()? => {
+        Err(_) => {
             crate::say("lab: restarting the engine, because it does not release the network");
             engine::restart()?;
             removed()

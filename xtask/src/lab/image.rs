@@ -1,5 +1,4 @@
-//! The Kafka image and its jars. They are pulled from a registry if possible, or else built from Debian and Maven
-//! packages, and kept in `target/lab-cache`.
+//! The Kafka image and its jars. They are built from Debian and Maven packages, and kept in the cache.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,10 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::shell::Cmd;
-use super::{classes, engine, packages, paths};
+use super::{classes, engine, paths};
+
+/// For mmdebstrap: the host's way to the packages serves the images too.
+const APT_SETTINGS: &str = "--aptopt=/etc/apt/apt.conf.d/host";
 
 /// Returns the name of the image, which is the same in all engines of the lab.
 pub(super) fn tag(version: &str) -> String {
@@ -23,14 +25,8 @@ pub(super) fn archive(version: &str) -> Result<PathBuf> {
         return Ok(archive);
     }
     let new = cache.join(format!("kafka-{version}.image.tar.new"));
-    if registry_answers(version) {
-        pull(version, &new)?;
-    } else {
-        crate::say(
-            "lab: no registry available, building the image from Debian and Maven packages (takes some minutes, once)",
-        );
-        build(version, &cache, &new)?;
-    }
+    crate::say("lab: building Kafka's image from Debian and Maven packages (takes some minutes, once)");
+    build(version, &cache, &new)?;
     rename(&new, &archive)?;
     Ok(archive)
 }
@@ -51,14 +47,8 @@ pub(super) fn bare_debian(suite: &str) -> Result<PathBuf> {
         ["tar", "new.tar"].map(|end| paths::cache_dir().map(|cache| cache.join(format!("{suite}.{end}"))));
     let (archive, new) = (archive?, new?);
     if !archive.exists() {
-        packages::ensure(&[("mmdebstrap", "mmdebstrap")])?;
-        // A mirror that this machine takes although it is behind serves the image too.
-        let settings = Cmd::new("apt-config")
-            .args(["dump", "Acquire::Check-Valid-Until"])
-            .output()?;
-        let settings = settings.lines().map(|line| format!("--aptopt={line}"));
         Cmd::new("mmdebstrap")
-            .args(settings)
+            .arg(APT_SETTINGS)
             .args(["--variant=apt", suite])
             .arg(&new)
             .run()?;
@@ -87,7 +77,6 @@ pub(super) fn jars(version: &str) -> Result<PathBuf> {
     if libs.is_dir() {
         return Ok(libs);
     }
-    packages::ensure(packages::IMAGE)?;
     crate::say(&format!("lab: downloading the jars of Kafka {version}"));
     let new = cache.join("libs").join(format!("{version}.new"));
     remove(&new)?;
@@ -119,41 +108,6 @@ fn one_log_binding(libs: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn registry_answers(version: &str) -> bool {
-    let ask = Cmd::new("timeout").args(["15", "docker", "manifest", "inspect"]);
-    ask.env("DOCKER_CLI_EXPERIMENTAL", "enabled")
-        .arg(format!("apache/kafka:{version}"))
-        .succeeds()
-}
-
-/// Pulls the image. Also copies its jars, so that the client uses the same ones.
-fn pull(version: &str, to: &Path) -> Result<()> {
-    let upstream = format!("apache/kafka:{version}");
-    crate::say(&format!("lab: pulling {upstream}"));
-    let engine = engine::Engine::ensure()?;
-    let docker = || engine::docker();
-    let result = (|| {
-        docker().args(["pull", "--quiet"]).arg(&upstream).run()?;
-        docker().args(["tag", &upstream]).arg(tag(version)).run()?;
-        docker().args(["save", "--output"]).arg(to).arg(tag(version)).run()?;
-        let libs = paths::cache_dir()?.join("libs").join(version);
-        if !libs.is_dir() {
-            fs::create_dir_all(paths::cache_dir()?.join("libs"))?;
-            let container = docker().args(["create", &upstream]).output()?;
-            let copied = docker()
-                .arg("cp")
-                .arg(format!("{}:/opt/kafka/libs", container.trim()))
-                .arg(&libs)
-                .run();
-            docker().args(["rm", container.trim()]).run()?;
-            copied?;
-        }
-        Ok(())
-    })();
-    engine.release()?;
-    result
 }
 
 /// Builds the image without an engine. It has two layers: a Debian with Java, and Kafka's jars.
@@ -243,19 +197,18 @@ fn base_layer(cache: &Path) -> Result<PathBuf> {
     if layer.exists() {
         return Ok(layer);
     }
-    packages::ensure(packages::IMAGE)?;
     let root = cache.join("rootfs.new");
     remove(&root)?;
-    crate::say("lab: installing a Debian with Java 17 (debootstrap)");
-    Cmd::new("debootstrap")
+    crate::say("lab: installing a Debian with Java 17");
+    Cmd::new("mmdebstrap")
         .args([
+            APT_SETTINGS,
             "--variant=minbase",
             "--include=openjdk-17-jre-headless,procps",
             "bookworm",
         ])
         .arg(&root)
-        .run()
-        .with_context(|| format!("see {} for its log", root.join("debootstrap").display()))?;
+        .run()?;
     for ballast in [
         "usr/share/doc",
         "usr/share/man",

@@ -1,13 +1,13 @@
 //! A real Kubernetes with one node, in namespaces of its own. `xtask/lab/kubernetes` has its script and the charts.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::client::{Client, Secure};
 use super::shell::Cmd;
-use super::{Image, Served, Single, image, packages, paths};
+use super::{Image, Lack, Served, Single, image, packages, paths};
 
 /// An installation of Kafka.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,29 +55,27 @@ pub(crate) struct Kubernetes {
 
 impl Kubernetes {
     /// Fails with the reason if this machine cannot run it.
-    pub(crate) fn possible() -> Result<()> {
-        ensure!(
+    pub(crate) fn possible() -> Result<(), Lack> {
+        super::require_cgroup_controllers()?;
+        Lack::unless(
             packages::present("micromamba"),
-            "the lab takes Kubernetes from conda-forge, with micromamba"
-        );
-        ensure!(
-            std::path::Path::new("/sys/fs/cgroup/memory").is_dir(),
-            "the lab's Kubernetes needs the hybrid layout of cgroups"
-        );
-        Ok(())
+            "it needs micromamba in PATH, which gets Kubernetes from conda-forge",
+        )
     }
 
     pub(crate) fn up() -> Result<Self> {
-        packages::ensure(packages::COMMON)?;
+        Self::possible()?;
         let cluster = Self {
             script: paths::source("kubernetes/cluster.sh")?,
             home: paths::cache_dir()?.join("kubernetes"),
             images: vec![],
         };
+        let installing = paths::lock()?;
         if !cluster.home.join("complete").exists() {
             crate::say("lab: installing Kubernetes from conda-forge and Debian");
             cluster.script(&["tools"]).run()?;
         }
+        drop(installing);
         cluster.script(&["down"]).run()?;
         cluster.script(&["up"]).run()?;
         Ok(cluster)
@@ -89,7 +87,11 @@ impl Kubernetes {
 
     /// A file or folder of the lab, such as `state/admin.conf`.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.home.join(name)
+        if name.starts_with("state/") {
+            Path::new(paths::SCRATCH).join(name)
+        } else {
+            self.home.join(name)
+        }
     }
 
     /// PATH with a kubectl that reaches it. Nothing else does, as on a laptop.

@@ -1,7 +1,6 @@
 //! How a lab comes up, and goes down again.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -9,14 +8,14 @@ use anyhow::{Context, Result, bail};
 use super::client::Pool;
 use super::node::Lab;
 use super::state::State;
-use super::{Kind, Shape, docker_cluster, kafka, paths, ssh_cluster, vm};
+use super::{Kind, Shape, docker_cluster, kafka, paths, ssh_cluster};
 
 impl Lab {
     /// Starts a cluster and waits until it accepts records. If it is already up, only starts nodes that are down.
     ///
     /// # Errors
     ///
-    /// Fails if the machine lacks something, if a lab of another clone is running, or if Kafka does not start. What
+    /// Fails if the machine lacks something, or if Kafka does not start. What
     /// exists by then is kept for analysis; the next `up` or `down` removes it.
     pub fn up(kind: Kind) -> Result<Self> {
         Self::up_in(kind, &Shape::default())
@@ -58,7 +57,6 @@ impl Lab {
     }
 
     fn up_with(kind: Kind, version: Option<String>, shape: &Shape) -> Result<Self> {
-        super::require_root()?;
         let _lock = paths::lock()?;
         if let Some(lab) = Self::standing(kind, version.as_deref())? {
             for node in &lab.nodes {
@@ -66,17 +64,6 @@ impl Lab {
             }
             lab.wait_ready(Duration::from_secs(180))?;
             return Ok(lab);
-        }
-        let began_one = State::load(kind)?.is_some();
-        if let Some(owner) = Self::owner(kind) {
-            let clearable = Self::owned(kind, &owner)? || (began_one && owner == super::UNKNOWN_OWNER);
-            if !clearable {
-                bail!(
-                    "another {0} lab is running (files: {owner}). Take it down first with `cargo xtask lab down {0}`, which works from any \
-                     clone",
-                    kind.name()
-                );
-            }
         }
         // Do this even if the state file is missing, because a removal may have been interrupted.
         if paths::lab_dir(kind)?.exists() {
@@ -107,7 +94,7 @@ impl Lab {
         Ok(Self { state, ..lab })
     }
 
-    /// Returns this clone's lab if it is complete and has the requested version of Kafka.
+    /// Returns the lab if it is complete and has the requested version of Kafka.
     fn standing(kind: Kind, wanted: Option<&str>) -> Result<Option<Self>> {
         let Some(lab) = Self::open_if_present(kind)? else {
             return Ok(None);
@@ -131,16 +118,13 @@ impl Lab {
     ///
     /// Fails if something cannot be removed. It is safe to call it again.
     pub fn down(kind: Kind) -> Result<()> {
-        super::require_root()?;
         let _lock = paths::lock()?;
         Self::remove(kind)
     }
 
     fn remove(kind: Kind) -> Result<()> {
-        // Continue even if the state file is damaged. Everything important can be found by name.
-        let state = State::load(kind).ok().flatten();
         match kind {
-            Kind::Ssh => ssh_cluster::down(state.as_ref())?,
+            Kind::Ssh => ssh_cluster::down()?,
             Kind::Docker => docker_cluster::down()?,
         }
         let dir = paths::lab_dir(kind)?;
@@ -150,7 +134,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Opens the running lab of this clone.
+    /// Opens the running lab.
     ///
     /// # Errors
     ///
@@ -166,25 +150,11 @@ impl Lab {
     }
 
     pub(super) fn open_if_present(kind: Kind) -> Result<Option<Self>> {
-        // The state file may be older than the running lab, which may belong to another clone.
-        let ours = Self::owner(kind).map_or(Ok(false), |owner| Self::owned(kind, &owner))?;
-        Ok(State::load(kind)?.filter(|_| ours).map(|state| Self {
+        Ok(State::load(kind)?.map(|state| Self {
             kind,
             nodes: kafka::nodes_of(kind, &state.shape),
             clients: Pool::default(),
             state,
         }))
-    }
-
-    /// Returns the directory of the running lab with these names, whichever clone started it.
-    pub(super) fn owner(kind: Kind) -> Option<String> {
-        match kind {
-            Kind::Ssh => vm::owner(&kafka::nodes(kind)),
-            Kind::Docker => docker_cluster::owner(),
-        }
-    }
-
-    fn owned(kind: Kind, owner: &str) -> Result<bool> {
-        Ok(Path::new(owner).starts_with(paths::lab_dir(kind)?))
     }
 }

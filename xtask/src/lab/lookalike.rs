@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result};
 
 use super::engine::docker;
-use super::{image, packages, paths};
+use super::{image, paths};
 
 static REAL: AtomicBool = AtomicBool::new(false);
 
@@ -56,7 +56,6 @@ impl Image {
 
     /// Brings the image with this version of Kafka into the running engine, and returns its tag.
     pub(crate) fn provide(self, version: &str) -> Result<String> {
-        packages::ensure(packages::COMMON)?;
         if REAL.load(Ordering::Relaxed) {
             // Bitnami's free images end with 4.0.
             let last = || self.published("4.0").filter(|_| self == Self::BITNAMI);
@@ -72,8 +71,7 @@ impl Image {
 /// Brings PostgreSQL into the running engine, and returns its tag. The look-alike shares the layers of this version of Kafka.
 pub(crate) fn postgres(version: &str) -> Result<&'static str> {
     let (real, tag) = ("postgres:15", "kbo-lab/postgres:15");
-    // Where Kafka's image was pulled it is no Debian, and this one can be pulled too.
-    if REAL.load(Ordering::Relaxed) || !is_debian(&image::tag(version)) {
+    if REAL.load(Ordering::Relaxed) {
         return docker().args(["pull", "--quiet", real]).run().map(|()| real);
     }
     build("postgres", tag, version, "host", None).map(|()| tag)
@@ -116,9 +114,10 @@ pub(super) fn engines(version: &str, debian: Debian) -> Result<String> {
     build("engines", &tag, version, "host", Some(debian)).map(|()| tag)
 }
 
-fn is_debian(image: &str) -> bool {
-    let dpkg = docker().args(["run", "--rm", "--network=none", "--entrypoint=dpkg", image]);
-    dpkg.arg("--version").succeeds()
+/// The same for one that has only what the README asks for.
+pub(super) fn stranger(version: &str) -> Result<&'static str> {
+    let tag = "kbo-lab/stranger";
+    build("stranger", tag, version, "host", Some(Debian::STABLE)).map(|()| tag)
 }
 
 /// Builds a folder of `xtask/lab/images` on the lab's image with this version of Kafka.
@@ -138,7 +137,6 @@ fn build(folder: &str, tag: &str, version: &str, network: &str, debian: Option<D
             format!("--build-arg=DEBIAN={}", image::load_debian(debian.suite)?),
             format!("--build-arg=PACKAGES={}", debian.packages),
         ],
-        None if folder == "machine" && !is_debian(&base) => vec!["--build-arg=DEBIAN=debian:12".to_owned()],
         None => vec![],
     };
     docker()

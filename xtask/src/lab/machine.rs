@@ -1,7 +1,7 @@
 //! A machine with a real systemd, which is itself a container. It has either sshd and Kafka's files for services, or engines.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
@@ -61,6 +61,21 @@ impl Machine {
             Some("engines"),
         )?;
         machine.sh("chmod 666 /dev/fuse /dev/net/tun").map(|_| machine)
+    }
+
+    /// Boots a machine on which a whole lab can run. It sees these folders below `/lent`.
+    pub(crate) fn of_a_stranger<'a>(lent: impl IntoIterator<Item = &'a PathBuf>) -> Result<Self> {
+        let volumes = Vec::from_iter(
+            lent.into_iter()
+                .map(|path| format!("--volume={0}:/lent{0}:ro", path.display())),
+        );
+        let options = Vec::from_iter(volumes.iter().map(String::as_str).chain(["--privileged"]));
+        Self::start(
+            "stranger",
+            &options,
+            lookalike::stranger(&Single::version())?,
+            Some("engines"),
+        )
     }
 
     fn start(name: &str, options: &[&str], image: &str, mode: Option<&str>) -> Result<Self> {

@@ -2,19 +2,18 @@
 //!
 //! The `ssh` cluster has six "VMs" (namespaces on this machine). Each has its own sshd and container engine and is
 //! reached by SSH. It can also use TLS and passwords, with keystores from kbo. The `docker` cluster has six
-//! containers on one engine, with named volumes. All generated files are in `target/lab/`. Files that are worth
-//! keeping, such as image and jars, are in `target/lab-cache/`.
+//! containers on one engine, with named volumes. All of it runs in the sandbox (`sandbox/`).
 
 mod authority;
 mod classes;
 mod clean;
 mod client;
-mod compose;
 mod docker_cluster;
 mod engine;
 mod image;
 mod kafka;
 mod kubernetes;
+mod lack;
 mod life;
 mod logs;
 mod lookalike;
@@ -23,6 +22,7 @@ mod node;
 mod packages;
 mod paths;
 mod python;
+mod sandbox;
 pub(crate) mod secured;
 mod shape;
 mod shell;
@@ -36,23 +36,26 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Subcommand, ValueEnum};
 
 pub(crate) use authority::write_secret;
 pub use authority::{Authority, Key, Set, Usage, Validity};
 pub(crate) use clean::in_debian;
 pub use client::{Probe, Served};
-pub(crate) use compose::compose;
-pub(crate) use engine::weigh_like_a_service;
+pub(crate) use engine::{compose, weigh_like_a_service};
 pub(crate) use kafka::with_values;
 pub use kafka::{Node, Role};
 pub(crate) use kubernetes::{Chart, Kubernetes};
+pub(crate) use lack::{Lack, require_cgroup_controllers, require_loop_devices};
 pub(crate) use lookalike::{Debian, Image, postgres};
 pub(crate) use machine::{Machine, Systemd};
 pub use node::Lab;
-pub(crate) use paths::workspace;
+pub use packages::install;
+pub(crate) use packages::present;
+pub(crate) use paths::{files, workspace};
 pub(crate) use python::python;
+pub(crate) use sandbox::{enter, is_inside, on_the_host, require as possible, shell as open_shell};
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::{Single, hosts_of_branches};
@@ -75,7 +78,7 @@ impl Kind {
     /// Both clusters.
     pub const ALL: [Self; 2] = [Self::Ssh, Self::Docker];
 
-    /// Returns the name for the command line, and for the directory below `target/lab`.
+    /// Returns the name for the command line, and for its directory.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -121,13 +124,24 @@ pub enum NodeAction {
     Ls,
 }
 
-/// Owner of a lab if neither a process nor a label identifies it.
-const UNKNOWN_OWNER: &str = "an unknown clone";
-
 /// `cargo xtask lab ...`
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a cluster and wait until it accepts records. A running cluster is left as it is.
+    /// Open a shell in a new lab, which ends with that shell. The other commands work on the lab in whose shell they run.
+    Shell,
+    /// Remove the cache folder, which is all that the lab leaves on this machine.
+    Clean,
+    /// The first program of the sandbox.
+    #[command(hide = true)]
+    Inside,
+    /// Run a command on the host.
+    #[command(hide = true)]
+    Outside {
+        /// The command and its arguments.
+        #[arg(last = true, required = true)]
+        command: Vec<String>,
+    },
+    /// Start a cluster, wait until it accepts records, and open the lab's shell. A running cluster is left as it is.
     Up {
         /// The cluster.
         kind: Kind,
@@ -136,8 +150,7 @@ pub enum Command {
         #[arg(long)]
         secured: bool,
     },
-    /// Stop a cluster and remove everything that belongs to it, even after a failed start or if another clone started
-    /// it.
+    /// Stop a cluster and remove everything that belongs to it, even after a failed start.
     Down {
         /// The cluster.
         which: Which,
@@ -184,6 +197,10 @@ pub enum Command {
 /// Fails with the reason and, if known, the remedy.
 pub fn run(command: Command) -> Result<ExitCode> {
     match command {
+        Command::Shell => return sandbox::shell(),
+        Command::Clean => sandbox::clean()?,
+        Command::Inside => sandbox::inside()?,
+        Command::Outside { command } => return sandbox::outside(command),
         Command::Up { kind, secured } => {
             if secured && kind != Kind::Ssh {
                 bail!("only the ssh cluster can be secured: `cargo xtask lab up ssh --secured`");
@@ -199,6 +216,7 @@ pub fn run(command: Command) -> Result<ExitCode> {
                 started.elapsed().as_secs()
             ));
             crate::print(&lab.config_path().display().to_string());
+            return sandbox::shell();
         }
         Command::Down { which } => {
             for kind in which.kinds() {
@@ -241,10 +259,7 @@ fn act(lab: &Lab, node: &str, action: NodeAction) -> Result<()> {
 
 fn status(kind: Kind) -> Result<()> {
     let Some(lab) = Lab::open_if_present(kind)? else {
-        match Lab::owner(kind) {
-            Some(owner) => crate::print(&format!("{}: running, started from {owner}", kind.name())),
-            None => crate::print(&format!("{}: down", kind.name())),
-        }
+        crate::print(&format!("{}: down", kind.name()));
         return Ok(());
     };
     crate::print(&format!(
@@ -267,34 +282,8 @@ fn exit_code(status: std::process::ExitStatus) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Checks whether this machine can run a lab.
-///
-/// # Errors
-///
-/// Fails if it is not run as root, or if a program is missing and cannot be installed.
-pub fn possible() -> Result<()> {
-    require_root()?;
-    let mut needs = packages::COMMON.iter().chain(packages::SSH);
-    match needs.find(|(program, _)| !packages::present(program)) {
-        Some((program, _)) if !packages::present("apt-get") => {
-            bail!("{program} is not installed, and there is no apt-get to install it with")
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Makes sure that programs are installed. Each is given with its Debian package.
-///
-/// # Errors
-///
-/// Fails if a program is missing and cannot be installed.
-pub fn install(programs: &[(&'static str, &'static str)]) -> Result<()> {
-    packages::ensure(programs)
-}
-
-/// Installs and builds what every cluster needs: programs, the image and the client.
+/// Builds what every cluster needs: the image and the client.
 pub(crate) fn prepare() -> Result<()> {
-    packages::ensure(&[packages::COMMON, packages::SSH].concat())?;
     let _lock = paths::lock()?;
     let version = kafka::wanted_version().unwrap_or_else(|| kafka::DEFAULT_VERSION.to_owned());
     image::archive(&version)?;
@@ -302,26 +291,8 @@ pub(crate) fn prepare() -> Result<()> {
     client::compile(&image::jars(&version)?, &version).map(drop)
 }
 
-/// The lab creates namespaces, bridges and container engines, which requires root.
-fn require_root() -> Result<()> {
-    let uid = shell::Cmd::new("id")
-        .arg("-u")
-        .output()
-        .context("cannot determine the current user")?;
-    if uid.trim() != "0" {
-        bail!("the lab needs root for namespaces, bridges and container engines; run it as root or with sudo");
-    }
-    Ok(())
-}
-
-/// Runs `work` with a container engine on this machine. If none is running, starts one and stops it afterwards.
-///
-/// # Errors
-///
-/// Fails if no engine can be started, or if `work` fails.
+/// Runs `work` once the sandbox's engine runs.
 pub(crate) fn with_engine<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let engine = engine::Engine::for_tests()?;
-    let result = work();
-    engine.release()?;
-    result
+    engine::ensure(engine::Storage::Memory)?;
+    work()
 }

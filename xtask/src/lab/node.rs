@@ -171,19 +171,6 @@ impl Lab {
         self.docker(node)?.args(["kill", &node.name]).run()
     }
 
-    /// Whether the lab may restart the engine. For the cluster of containers, this is only allowed if the lab started
-    /// the engine.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the lab's record of the engine cannot be read.
-    pub fn may_restart_engine(&self) -> Result<bool> {
-        match self.kind {
-            Kind::Ssh => Ok(true),
-            Kind::Docker => engine::is_the_labs(),
-        }
-    }
-
     /// Restarts the engine of a VM, or the engine that runs all containers, with the same arguments. This is like a
     /// restart of its service.
     ///

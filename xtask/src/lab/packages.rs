@@ -1,111 +1,45 @@
-//! System tools that the lab needs. Missing ones are installed if possible.
+//! Programs that only some tasks need. `xtask/lab/sandbox/system.sh` has those that every lab has.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Mutex;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
+use super::sandbox;
 use super::shell::Cmd;
 
-/// A program and the Debian package that contains it.
-pub(super) type Need = (&'static str, &'static str);
-
-/// Programs that every lab needs.
-pub(super) const COMMON: &[Need] = &[
-    ("dockerd", "docker.io"),
-    ("docker", "docker.io"),
-    ("ip", "iproute2"),
-    ("iptables", "iptables"),
-    ("nsenter", "util-linux"),
-    ("javac", "default-jdk-headless"),
-    ("openssl", "openssl"),
-];
-
-/// Additional programs for the VMs.
-pub(super) const SSH: &[Need] = &[
-    ("sshd", "openssh-server"),
-    ("ssh-keygen", "openssh-client"),
-    ("sudo", "sudo"),
-    ("hostname", "hostname"),
-    ("fsfreeze", "util-linux"),
-    ("chattr", "e2fsprogs"),
-    ("mkfs.ext4", "e2fsprogs"),
-    ("mkfs.xfs", "xfsprogs"),
-    ("pkill", "procps"),
-];
-
-/// Programs for the client on librdkafka.
-pub(super) const PYTHON: &[Need] = &[("python3", "python3-venv")];
-
-/// Programs to build the image without a registry.
-pub(super) const IMAGE: &[Need] = &[("debootstrap", "debootstrap"), ("mvn", "maven")];
-
-/// Makes sure that these programs are installed.
+/// Installs these programs into the sandbox, each from its Debian package.
 ///
-/// Installs missing packages on Debian and Ubuntu. On other systems, the error names them.
-pub(super) fn ensure(needs: &[Need]) -> Result<()> {
+/// # Errors
+///
+/// Fails if that does not work. On the host it installs nothing, and fails if one is missing.
+pub fn install(needs: &[(&str, &str)]) -> Result<()> {
     // apt does not wait for another apt.
     static ONE_APT: Mutex<()> = Mutex::new(());
     let _installing = ONE_APT.lock();
-    let missing: Vec<&Need> = needs.iter().filter(|(program, _)| !present(program)).collect();
-    if missing.is_empty() {
+    let missing = needs.iter().filter(|(program, _)| !present(program));
+    let packages = Vec::from_iter(missing.map(|(_, package)| *package));
+    if packages.is_empty() {
         return Ok(());
     }
-    let programs = missing
-        .iter()
-        .map(|(program, _)| *program)
-        .collect::<Vec<_>>()
-        .join(", ");
-    let mut packages: Vec<&str> = missing.iter().map(|(_, package)| *package).collect();
-    packages.sort_unstable();
-    packages.dedup();
-    if !present("apt-get") {
-        bail!(
-            "missing programs: {programs}. Install them (the Debian packages are: {})",
-            packages.join(" ")
-        );
-    }
-    crate::say(&format!(
-        "lab: installing packages for {programs}: {}",
-        packages.join(" ")
-    ));
-    install(&packages)?;
-    if let Some((program, package)) = missing.iter().find(|(program, _)| !present(program)) {
-        bail!("{program} is still missing after {package} was installed");
-    }
-    Ok(())
+    let names = packages.join(" ");
+    ensure!(
+        sandbox::is_inside(),
+        "programs are missing; on Debian and Ubuntu, install them as root with `apt-get install {names}`"
+    );
+    crate::say(&format!("lab: installing {names}"));
+    let apt = || Cmd::new("apt-get").env("DEBIAN_FRONTEND", "noninteractive").arg("-qq");
+    apt().arg("update").run()?;
+    apt().arg("install").args(packages).run()
 }
 
-fn install(packages: &[&str]) -> Result<()> {
-    // Keep packages from starting their services: the lab needs only the programs, and nothing should listen on this
-    // machine.
-    let policy = Path::new("/usr/sbin/policy-rc.d");
-    let ours = !policy.exists();
-    if ours {
-        std::fs::write(policy, "#!/bin/sh\nexit 101\n")?;
-        Cmd::new("chmod").args(["755", "/usr/sbin/policy-rc.d"]).run()?;
-    }
-    let apt = |args: &[&str]| {
-        Cmd::new("apt-get")
-            .env("DEBIAN_FRONTEND", "noninteractive")
-            .args(args)
-            .run()
-    };
-    let result = apt(&["-qq", "update"])
-        .and_then(|()| apt(&[&["-qq", "install", "--yes", "--no-install-recommends"][..], packages].concat()));
-    if ours {
-        std::fs::remove_file(policy)?;
-    }
-    result
-}
-
-pub(super) fn present(program: &str) -> bool {
+pub(crate) fn present(program: &str) -> bool {
     find(program).is_some()
 }
 
-/// Finds a program in PATH or in the directories of system tools.
-pub(super) fn find(program: &str) -> Option<std::path::PathBuf> {
+/// Finds a program in PATH.
+pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = std::env::split_paths(&path).chain(["/usr/local/sbin", "/usr/sbin", "/sbin"].map(Into::into));
-    dirs.map(|dir| dir.join(program)).find(|file| file.is_file())
+    let mut files = std::env::split_paths(&path).map(|dir| dir.join(program));
+    files.find(|file| file.is_file())
 }

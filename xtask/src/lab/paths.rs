@@ -1,11 +1,16 @@
-//! Paths of the lab's files: `target/lab` and `target/lab-cache` in this clone.
+//! Paths of the lab's files. `xtask/lab/sandbox/boot.sh` mounts them all from the cache folder.
 
 use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 
-use super::Kind;
+use super::{Kind, sandbox};
+
+/// The variable with the path of [`files`].
+pub(super) const FILES: &str = "LAB_FILES";
+/// A folder on the disk that goes with the sandbox.
+pub(super) const SCRATCH: &str = "/var/lab";
 
 /// Returns the root of the clone in which this task runs.
 pub(crate) fn workspace() -> Result<PathBuf> {
@@ -23,20 +28,35 @@ pub(crate) fn workspace() -> Result<PathBuf> {
     bail!("{} is not inside a clone of the project", start.display());
 }
 
+/// The one folder of the host in which the lab keeps anything.
+pub(super) fn host_cache() -> Result<PathBuf> {
+    let given = std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
+    let caches = given.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    Ok(caches.context("set HOME or XDG_CACHE_HOME")?.join("kbo-lab"))
+}
+
+/// The folder for the files of clusters and cases. The host has it at the same path, until the next run.
+pub(crate) fn files() -> Result<PathBuf> {
+    sandbox::require()?;
+    Ok(std::env::var_os(FILES)
+        .with_context(|| format!("{FILES} is not set"))?
+        .into())
+}
+
 /// Returns the directory for all files of one lab.
 pub(super) fn lab_dir(kind: Kind) -> Result<PathBuf> {
-    Ok(workspace()?.join("target/lab").join(kind.name()))
+    Ok(files()?.join(kind.name()))
 }
 
-/// Returns the directory for files that are kept after `lab down`: image, jars, compiled client and the engine's
-/// storage.
+/// Returns the directory for files that all sandboxes share: images, jars and the compiled client.
 pub(super) fn cache_dir() -> Result<PathBuf> {
-    let dir = workspace()?.join("target/lab-cache");
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    Ok(dir)
+    sandbox::require()?;
+    Ok("/var/cache/lab".into())
 }
 
-/// Waits until no other task changes a lab of this clone. Dropping the file releases the lock.
+/// Waits until no other task changes a cluster or the downloads. Dropping the file releases the lock.
 pub(super) fn lock() -> Result<File> {
     let path = cache_dir()?.join("lock");
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;

@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 
+use super::paths;
 use super::shell::Cmd;
-use super::{packages, paths};
 
 /// Modules, each with the package that has it.
 const PACKAGES: [(&str, &str); 3] = [
@@ -32,13 +32,12 @@ pub(crate) fn python(modules: &[&str]) -> Result<PathBuf> {
     {
         return Ok(python);
     }
-    packages::ensure(packages::PYTHON)?;
     crate::say(&format!("lab: installing {}", modules.join(" and ")));
     Cmd::new("python3")
         .args(["-m", "venv"])
         .arg(&made)
         .run()
-        .context("cannot create an environment for Python (Debian has it in the package python3-venv)")?;
+        .context("cannot create an environment for Python")?;
     let wanted = PACKAGES.iter().filter(|(module, _)| modules.contains(module));
     Cmd::new(&python)
         .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"])

@@ -151,7 +151,7 @@ impl std::fmt::Display for Cmd {
 }
 
 /// Returns the last lines of an error output, which usually have the reason.
-fn tail(text: &str) -> String {
+pub(super) fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     lines[lines.len().saturating_sub(6)..].join("; ")
 }

@@ -100,7 +100,7 @@ impl Single {
 
     /// A folder for the files of this node's case.
     pub(crate) fn dir(&self) -> Result<PathBuf> {
-        Ok(paths::workspace()?.join("target/lab/single").join(&self.name))
+        Ok(paths::files()?.join("single").join(&self.name))
     }
 
     /// Sets a variable for the next container.

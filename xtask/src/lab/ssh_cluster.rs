@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use super::kafka::{self, Node};
 use super::shell::Cmd;
 use super::state::{State, VmState};
-use super::{Kind, Shape, image, packages, paths, secured, vm};
+use super::{Kind, Shape, image, paths, secured, vm};
 
 /// Kafka's configuration directory on a VM.
 pub(super) const CONFIG: &str = "/data/cluster/config";
@@ -29,16 +29,9 @@ pub(super) fn vm_dir(node: &str) -> Result<PathBuf> {
 
 /// Starts the VMs, loads the image into each, and starts Kafka.
 pub(super) fn up(state: &mut State) -> Result<()> {
-    packages::ensure(packages::COMMON)?;
-    packages::ensure(packages::SSH)?;
     let archive = image::archive(&state.kafka_version)?;
     let nodes = kafka::nodes_of(Kind::Ssh, &state.shape);
     let dir = paths::lab_dir(Kind::Ssh)?;
-    state.mount_points = vm::missing_mount_points();
-    state.save(Kind::Ssh)?;
-    for point in &state.mount_points {
-        fs::create_dir_all(point).with_context(|| format!("cannot create {}", point.display()))?;
-    }
     crate::say(&format!("lab: starting {} VMs", nodes.len()));
     client_key(&dir)?;
     let mut known_hosts = String::new();
@@ -285,8 +278,8 @@ fn write_config(dir: &Path, nodes: &[Node], version: &str) -> Result<()> {
     fs::write(dir.join("kbo.toml"), text).context("cannot write kbo.toml")
 }
 
-/// Stops all VMs by name, whichever clone started them, and even if they are incomplete.
-pub(super) fn down(state: Option<&State>) -> Result<()> {
+/// Stops all VMs by name, even if they are incomplete.
+pub(super) fn down() -> Result<()> {
     let crowd = kafka::nodes_of(Kind::Ssh, &Shape::crowd());
     let combined = kafka::nodes_of(
         Kind::Ssh,
@@ -295,10 +288,5 @@ pub(super) fn down(state: Option<&State>) -> Result<()> {
             ..Shape::default()
         },
     );
-    vm::destroy(&[kafka::nodes(Kind::Ssh), crowd, combined].concat())?;
-    for point in state.map(|state| &state.mount_points[..]).unwrap_or_default() {
-        // Fails if the directory is no longer empty, which is intended.
-        let _ = fs::remove_dir(point);
-    }
-    Ok(())
+    vm::destroy(&[kafka::nodes(Kind::Ssh), crowd, combined].concat())
 }

@@ -6,14 +6,13 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::shell::Cmd;
-use super::{image, packages, paths};
+use super::{image, paths};
 
 /// Copies a jar from Maven into a folder.
 fn fetch(group: &str, name: &str, version: &str, to: &Path) -> Result<()> {
     let (_lock, cache) = (paths::lock()?, paths::cache_dir()?.join("stack"));
     let jar = cache.join(format!("{name}-{version}.jar"));
     if !jar.exists() {
-        packages::ensure(packages::IMAGE)?;
         Cmd::new("mvn")
             .args(["--quiet", "--batch-mode", "dependency:copy"])
             .arg(format!("-Dartifact={group}:{name}:{version}"))

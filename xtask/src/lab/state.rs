@@ -17,8 +17,6 @@ pub(super) struct State {
     pub(super) complete: bool,
     /// The first process of each VM.
     pub(super) vms: Vec<VmState>,
-    /// Mount points for the VMs that the lab created on this machine. They are removed at the end if empty.
-    pub(super) mount_points: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,11 +33,10 @@ impl State {
             shape,
             complete: false,
             vms: Vec::new(),
-            mount_points: Vec::new(),
         }
     }
 
-    /// Loads the state of this clone's lab. Returns `None` if there is none.
+    /// Loads the state of a cluster. Returns `None` if there is none.
     pub(super) fn load(kind: Kind) -> Result<Option<Self>> {
         let path = file(&paths::lab_dir(kind)?);
         if !path.exists() {

@@ -18,8 +18,6 @@ pub(super) const BRIDGE: &str = "kbo-br0";
 const HOST_ADDRESS: &str = "10.77.0.1/24";
 /// First argument of the first process in a VM, which identifies it.
 const MARK: &str = "kbo-lab-vm";
-/// Mount points for the directories of the VMs.
-const MOUNT_POINTS: [&str; 2] = ["/data", "/var/lib/docker"];
 /// Directories of a VM, with their modes.
 const DIRS: [(&str, u32); 6] = [
     ("data", 0o755),
@@ -45,15 +43,7 @@ pub(super) fn make_bridge() -> Result<()> {
     ip(&["link", "add", BRIDGE, "type", "bridge"])?;
     ip(&["address", "add", HOST_ADDRESS, "dev", BRIDGE])?;
     ip(&["link", "set", BRIDGE, "up"])?;
-    open_firewall()
-}
-
-/// Allows traffic between the VMs if the bridge exists.
-pub(super) fn open_firewall() -> Result<()> {
-    if bridge_exists() && !firewall("-C").succeeds() {
-        firewall("-I").run()?;
-    }
-    Ok(())
+    firewall("-I").run()
 }
 
 /// Bytes that this machine has sent to the VMs, without those between them; 0 if there are none.
@@ -68,15 +58,6 @@ fn bridge_exists() -> bool {
 
 fn firewall(action: &str) -> Cmd {
     Cmd::new("iptables").args([action, "FORWARD", "-i", BRIDGE, "-o", BRIDGE, "-j", "ACCEPT"])
-}
-
-/// Returns the mount points that do not exist on this machine yet.
-pub(super) fn missing_mount_points() -> Vec<PathBuf> {
-    MOUNT_POINTS
-        .map(PathBuf::from)
-        .into_iter()
-        .filter(|dir| !dir.exists())
-        .collect()
 }
 
 /// Creates all directories of a VM except its /etc.
@@ -198,20 +179,6 @@ fn marked_dir(args: &[String]) -> Option<&str> {
     args.get(mark + 2).map(String::as_str)
 }
 
-/// Returns the directory of the running VMs with these names, whichever clone started them. Returns `None` if no name
-/// is in use.
-pub(super) fn owner(nodes: &[Node]) -> Option<String> {
-    let taken = bridge_exists() || nodes.iter().any(|node| named(node).exists());
-    if !taken {
-        return None;
-    }
-    let dir = nodes
-        .iter()
-        .flat_map(pids)
-        .find_map(|pid| marked_dir(&arguments(pid)).map(str::to_owned));
-    Some(dir.unwrap_or_else(|| super::UNKNOWN_OWNER.to_owned()))
-}
-
 fn named(node: &Node) -> PathBuf {
     Path::new("/run/netns").join(netns(node))
 }
@@ -257,10 +224,6 @@ pub(super) fn destroy(nodes: &[Node]) -> Result<()> {
     }
     if bridge_exists() {
         ip(&["link", "delete", BRIDGE])?;
-    }
-    // `ip netns add` mounts this directory. It is no longer needed after the last namespace is gone.
-    if fs::read_dir("/run/netns").is_ok_and(|mut names| names.next().is_none()) {
-        let _ = Cmd::new("umount").arg("/run/netns").succeeds();
     }
     while firewall("-C").succeeds() {
         firewall("-D").run()?;

@@ -13,6 +13,8 @@ pub(super) struct Check {
     pub(super) name: String,
     /// Seconds that it is taken to need until it has passed once.
     pub(super) guess: u64,
+    /// A release touches each subject with one of its checks.
+    pub(super) subjects: Vec<String>,
     pub(super) work: Work,
 }
 
@@ -64,7 +66,7 @@ const OF_CONNECTIONS: [&str; 10] = [
 ];
 
 /// Further tasks, each with a guess of its minutes.
-const TASKS: [(&str, u64); 13] = [
+const TASKS: [(&str, u64); 14] = [
     ("manual", 25),
     ("manual --site", 5),
     ("test --suite doc", 5),
@@ -74,19 +76,53 @@ const TASKS: [(&str, u64); 13] = [
     ("test --suite restic", 15),
     ("semver", 20),
     ("demo", 8),
+    ("stranger", 100),
     ("damage", 20),
     ("fuzz --minutes 1", 25),
     ("soak --minutes 15", 25),
     ("mutants", 25),
 ];
 
+/// The subjects of a release beside the faults and phases, each as the beginning of its checks' names. The first that fits counts.
+const SUBJECTS: [&str; 15] = [
+    "tests ",
+    "single a_power_cut_",
+    "single engines_",
+    "single branches_",
+    "single ",
+    "docker ",
+    "ssh ",
+    "kubernetes ",
+    "seeds ",
+    "instant ",
+    "matrix ",
+    "task manual --site",
+    "task manual",
+    "task test --suite s3",
+    "task test --suite dist",
+];
+
+fn subjects(name: &str, work: &Work) -> Vec<String> {
+    if let Work::Cell(cell) = work {
+        return cell.subjects();
+    }
+    Vec::from_iter(
+        SUBJECTS
+            .into_iter()
+            .find(|subject| name.starts_with(subject))
+            .map(str::to_owned),
+    )
+}
+
 /// All checks. Those that need the same cluster stand together, so that they share it.
 pub(super) fn all() -> Vec<Check> {
     let mut all = vec![];
     let mut add = |group, name: &str, minutes: u64, work| {
+        let name = format!("{group} {name}");
         all.push(Check {
             group,
-            name: format!("{group} {name}"),
+            subjects: subjects(&name, &work),
+            name,
             guess: 60 * minutes,
             work,
         });
@@ -146,6 +182,12 @@ mod tests {
         let all = all();
         let names: BTreeSet<&String> = all.iter().map(|check| &check.name).collect();
         assert_eq!(names.len(), all.len());
+    }
+
+    #[test]
+    fn every_subject_has_a_check() {
+        let touched = BTreeSet::from_iter(all().into_iter().flat_map(|check| check.subjects));
+        assert_eq!(SUBJECTS.iter().find(|subject| !touched.contains(**subject)), None);
     }
 
     #[test]

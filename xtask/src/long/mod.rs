@@ -3,6 +3,7 @@
 
 mod checks;
 mod record;
+mod release;
 mod stand;
 
 use std::process::ExitCode;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::e2e::Tally;
+use crate::e2e::{Miss, Tally};
 use crate::{lab, played, print, reliability, say, test};
 use checks::Check;
 use record::Record;
@@ -27,7 +28,19 @@ pub struct Args {
     only: Vec<String>,
     /// Run nothing: list the checks in their turn, each with its last pass
     #[arg(long)]
-    list: bool,
+    pub(crate) list: bool,
+    /// Touch each subject once, in two hours at most, with the checks whose turn it is
+    #[arg(long, conflicts_with_all = ["minutes", "only"])]
+    release: bool,
+}
+
+/// The variable that tells a task that it runs as a check.
+const RECORDING: &str = "LAB_RECORDING";
+/// The exit code of such a task if it has left something out.
+pub(crate) const NOT_RUN: u8 = 77;
+
+pub(crate) fn is_recording() -> bool {
+    std::env::var_os(RECORDING).is_some()
 }
 
 /// Runs the checks whose turn it is.
@@ -39,7 +52,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let all = checks::all();
     let mut record = Record::load(&all)?;
     let is_wanted = |check: &&Check| args.only.is_empty() || args.only.iter().any(|part| check.name.contains(part));
-    let queue = record.in_turn(all.iter().filter(is_wanted).collect());
+    let mut queue = record.in_turn(all.iter().filter(is_wanted).collect());
+    if args.release {
+        let timed = Vec::from_iter(queue.iter().map(|check| (*check, record.seconds(check))));
+        queue = release::choose(&timed, release::BUDGET);
+        // In this order they share their clusters.
+        queue.sort_by_key(|check| all.iter().position(|other| other.name == check.name));
+    }
     ensure!(
         !queue.is_empty(),
         "no check matches; `cargo xtask long --list` names them"
@@ -49,7 +68,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    lab::possible()?;
     ensure!(
         test::under_test().is_none(),
         "the record is about this clone's kbo; unset KBO_UNDER_TEST"
@@ -79,6 +97,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             );
             match played {
                 Ok((verdict, time)) => tally.count(record.note(check, commit, time, verdict)?),
+                Err(error) if error.is::<lab::Lack>() => tally.count(Err(Miss::of(&check.name, &error))),
                 // kbo has not run, so the check may be repeated.
                 Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),
             }
@@ -88,18 +107,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     })?;
 
     say("");
-    tally
-        .failed
-        .iter()
-        .for_each(|case| say(&format!("!! FAILED: {case:.400}")));
+    tally.say_misses();
     say_what_is_left(&left, &record, limit.unwrap_or_default());
-    print(&format!(
-        "{} passed, {} failed, in {} on {commit}",
-        tally.passed,
-        tally.failed.len(),
-        test::minutes(begun.elapsed())
-    ));
-    Ok(if tally.failed.is_empty() {
+    print(&format!("{tally}, in {} on {commit}", test::minutes(begun.elapsed())));
+    // A slice takes what this host can run.
+    let is_complete = tally.left_out.is_empty() || args.minutes.is_some();
+    Ok(if tally.failed.is_empty() && is_complete {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::checks::Check;
-use crate::e2e::Verdict;
+use crate::e2e::{Miss, Verdict};
 use crate::played::{self, Played};
 use crate::reliability;
 
@@ -94,17 +94,20 @@ impl Record {
 
     /// A pass does not make up for a failure of the same sources: what fails now and then may be a race that loses data.
     fn enter(&mut self, check: &Check, pass: Pass, verdict: Verdict, is_unchanged: fn(&str) -> bool) -> Verdict {
+        if matches!(verdict, Err(Miss::LeftOut(_))) {
+            return verdict;
+        }
         let entry = self.0.entry(check.name.clone()).or_default();
-        if let Err(error) = &verdict {
+        if let Err(Miss::Failed(error)) = &verdict {
             let (commit, error) = (pass.commit, format!("{error:.300}"));
             entry.failed = Some(Failure { commit, error });
             return verdict;
         }
         if let Some(Failure { commit, error }) = entry.failed.as_ref().filter(|failure| is_unchanged(&failure.commit)) {
-            return Err(format!(
+            return Err(Miss::Failed(format!(
                 "{}: this pass does not count, because the sources are those of its failure on {commit}; find the cause of: {error}",
                 check.name
-            ));
+            )));
         }
         (entry.passed, entry.failed) = (Some(pass), None);
         Ok(())
@@ -167,6 +170,7 @@ mod tests {
             group: "task",
             name: name.to_owned(),
             guess: 60,
+            subjects: vec![],
             work: Work::Task(String::new()),
         })
     }
@@ -193,9 +197,20 @@ mod tests {
         assert_eq!(checks.each_ref().map(|check| record.seconds(check)), [90, 60, 90]);
         assert!(record.table(&checks).contains("| task | 3 | 2 | 3 | old |"));
         record
-            .enter(&checks[0], on("newer", 11), Err(String::new()), |_| false)
+            .enter(&checks[0], on("newer", 11), Err(Miss::Failed(String::new())), |_| false)
             .unwrap_err();
         assert_eq!(turn(&record), "abc");
+    }
+
+    #[test]
+    fn what_did_not_run_has_neither_passed_nor_failed() {
+        let (checks, mut record) = (checks(), Record::default());
+        let left_out = Err(Miss::LeftOut("no micromamba".to_owned()));
+        assert_eq!(
+            record.enter(&checks[0], on("first", 1), left_out.clone(), |_| true),
+            left_out
+        );
+        assert!(record.0.is_empty());
     }
 
     #[test]
@@ -203,10 +218,10 @@ mod tests {
         let (checks, mut record) = (checks(), Record::default());
         let check = &checks[0];
         record.enter(check, on("first", 1), Ok(()), |_| true).unwrap();
-        let lost = Err("a record is lost".to_owned());
+        let lost = Err(Miss::Failed("a record is lost".to_owned()));
         assert_eq!(record.enter(check, on("second", 2), lost.clone(), |_| true), lost);
         let repeated = record.enter(check, on("second", 3), Ok(()), |commit| commit == "second");
-        assert!(repeated.unwrap_err().contains("a record is lost"));
+        assert!(matches!(repeated, Err(Miss::Failed(why)) if why.contains("a record is lost")));
         let table = record.table(&checks);
         assert!(
             table.contains("| 3 | 0 |") && table.ends_with("- `a` failed on second."),

@@ -4,11 +4,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use clap::Parser;
 
 use super::checks::{Check, Work};
-use crate::e2e::{Verdict, World, single};
+use crate::e2e::{Miss, Verdict, World, single};
 use crate::faults::Stage;
-use crate::lab::{self, Kind, Lab, Shape};
+use crate::lab::{self, Kind, Lab, Lack, Shape};
 use crate::{say, unit};
 
 /// What a check runs on.
@@ -55,7 +56,7 @@ impl Stand {
             _ => {}
         }
         let begun = Instant::now();
-        let named = |result: Result<()>| result.map_err(|error| format!("{}: {error:#}", check.name));
+        let named = |result: Result<()>| result.map_err(|error| Miss::of(&check.name, &error));
         let verdict = match &check.work {
             Work::Single(case) => single::alone(*case)?,
             Work::Shared(_, case) => self.world.as_mut().context("no cluster is up")?.play(case),
@@ -104,11 +105,23 @@ impl Stand {
 /// Runs xtask once more.
 fn task(arguments: &str) -> Result<()> {
     // The link leads to this program also after cargo has replaced its file.
-    let mut xtask = Command::new("/proc/self/exe");
+    let program = "/proc/self/exe";
+    let mut xtask = if crate::Cli::try_parse_from([program].into_iter().chain(arguments.split(' ')))?.needs_lab() {
+        Command::new(program)
+    } else {
+        lab::on_the_host(program)
+    };
     // With CI=true, `test` refuses to run one suite alone.
-    let status = xtask.args(arguments.split(' ')).env_remove("CI").status();
+    let status = xtask
+        .args(arguments.split(' '))
+        .env("CI", "false")
+        .env(super::RECORDING, "1")
+        .status();
     match status.context("cannot run xtask")? {
         status if status.success() => Ok(()),
+        status if status.code() == Some(super::NOT_RUN.into()) => {
+            Err(Lack::new("its summary above has the reason").into())
+        }
         status => bail!("`cargo xtask {arguments}` ended with {status}"),
     }
 }

@@ -53,12 +53,12 @@ pub struct Args {
     /// Put the real output into the pages, and draw their pictures
     #[arg(long)]
     write: bool,
-    /// Leave the machine running, to look around; needs an engine that runs already
+    /// Leave the machine running, and open the lab's shell to look around
     #[arg(long)]
     keep: bool,
     /// Run no session, but build the site into target/site (installs mdBook)
     #[arg(long, conflicts_with_all = ["pages", "write", "keep"])]
-    site: bool,
+    pub(crate) site: bool,
 }
 
 /// Runs the task.
@@ -93,6 +93,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 machine.name
             ));
             std::mem::forget(machine);
+            lab::open_shell()?;
         }
         played.map(|()| ExitCode::SUCCESS)
     })

@@ -3,7 +3,7 @@
 
 use std::thread::JoinHandle;
 
-use super::{CLIPPY, NICE, PROGRAMS, cargo_with};
+use super::{CLIPPY, NICE, cargo_with};
 use crate::{lab, say};
 
 /// Work in the background.
@@ -13,14 +13,9 @@ pub(super) struct Ahead {
 }
 
 impl Ahead {
-    /// Installs programs, and builds the lab's image and client. Much of that waits for downloads. It may start and stop an engine, so
-    /// it has to end before a test uses one.
+    /// Builds the lab's image and client. Much of that waits for downloads.
     pub(super) fn lab() -> Self {
-        let thread = std::thread::spawn(|| {
-            let _ = lab::possible()
-                .and_then(|()| lab::install(PROGRAMS))
-                .and_then(|()| lab::prepare());
-        });
+        let thread = std::thread::spawn(|| drop(lab::prepare()));
         Self {
             what: "the lab's image",
             thread,

@@ -1,5 +1,6 @@
 //! Builds the programs that tests run. All have the features of the whole workspace, so that no crate is compiled twice.
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -11,9 +12,17 @@ use crate::{lab, say};
 
 /// cargo, in the workspace.
 pub(crate) fn cargo_command() -> Result<Command> {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut command = command_without_cargo(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(lab::workspace()?);
-    // `cargo run` has set these for xtask. The build script of ring watches them, so all that depends on it would be compiled again.
+    Ok(command)
+}
+
+/// A program without the variables that `cargo run` has set for xtask.
+pub(crate) fn command_without_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    // These come from .cargo/config.toml, which `cargo install --git` must do without.
+    command.env_remove("OPENSSL_SRC_PERL").env_remove("MAKEFILES");
+    // The build script of ring watches these, so all that depends on it would be compiled again.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -22,7 +31,24 @@ pub(crate) fn cargo_command() -> Result<Command> {
             command.env_remove(name);
         }
     }
-    Ok(command)
+    command
+}
+
+/// Builds xtask as its alias does.
+pub(crate) fn xtask_program() -> Result<PathBuf> {
+    program(&build(&["--package", "xtask"])?, "xtask")
+}
+
+/// Builds a benchmark of a crate. Cargo itself would run it outside the lab.
+pub(crate) fn benchmark(name: &str, options: &[&str]) -> Result<Command> {
+    let messages = build(&[options, &["--bench", name]].concat())?;
+    let mut benchmarks = messages
+        .iter()
+        .filter(|message| message["target"]["kind"][0] == "bench");
+    let program = benchmarks.find_map(|message| message["executable"].as_str());
+    Ok(Command::new(
+        program.with_context(|| format!("cargo did not report a benchmark {name}"))?,
+    ))
 }
 
 /// Builds kbo and returns the path of the program. If KBO_UNDER_TEST is set, returns that path instead.
@@ -48,7 +74,8 @@ pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
         return Ok(program);
     }
     let folder = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    if PathBuf::from(&folder).join("libcrypto.a").exists() {
+    let library = format!("{folder}/libcrypto.a");
+    if lab::on_the_host("test").args(["-e", &library]).status()?.success() {
         let openssl = [
             "--config=env.OPENSSL_NO_VENDOR='1'",
             "--config=env.OPENSSL_STATIC='1'",

@@ -181,12 +181,12 @@ impl Near {
     }
 
     /// Builds all test programs, and runs those of the crates that are touched.
-    pub(super) fn run(&self) -> Result<()> {
+    pub(super) fn run(&self, left_out: &mut Vec<String>) -> Result<()> {
         let mut programs = unit::built()?;
         programs.retain(|program| {
             self.changed.contains(&program.package) || program.is_unit && self.users.contains(&program.package)
         });
-        unit::run(&programs)
+        unit::run(&programs, left_out)
     }
 }
 

@@ -8,11 +8,14 @@ use anyhow::Result;
 use super::Suite;
 use super::starts::Starts;
 use crate::e2e::Tally;
-use crate::say;
+use crate::lab::Lack;
+use crate::{long, say};
 
 /// Result of a suite.
 pub(super) enum Ended {
     Ok,
+    /// What ran has passed, but some of its tests did not run.
+    InPart,
     Failed(String),
     NotRun(String),
 }
@@ -21,6 +24,7 @@ impl Ended {
     fn word(&self) -> &'static str {
         match self {
             Self::Ok => "ok",
+            Self::InPart => "IN PART",
             Self::Failed(_) => "FAILED",
             Self::NotRun(_) => "NOT RUN",
         }
@@ -31,6 +35,7 @@ impl From<Result<()>> for Ended {
     fn from(result: Result<()>) -> Self {
         match result {
             Ok(()) => Self::Ok,
+            Err(error) if error.is::<Lack>() => Self::NotRun(format!("{error:#}")),
             Err(error) => Self::Failed(format!("{error:#}")),
         }
     }
@@ -57,7 +62,11 @@ impl Summary {
     pub(super) fn stage(&mut self, suite: Suite, work: impl FnOnce(&mut Tally) -> Ended) {
         say(&format!("== {}", suite.title()));
         let begun = Instant::now();
-        let ended = work(&mut self.tally);
+        let left_out = self.tally.left_out.len();
+        let ended = match work(&mut self.tally) {
+            Ended::Ok if self.tally.left_out.len() > left_out => Ended::InPart,
+            ended => ended,
+        };
         let time = begun.elapsed();
         say(&format!("== {}: {} ({})", suite.title(), ended.word(), minutes(time)));
         self.stages.push((suite, ended, time));
@@ -66,14 +75,15 @@ impl Summary {
     /// Says how each stage ended, with the tally on a line of its own, and gives the verdict.
     pub(super) fn conclude(&self, ci: bool, starts: Starts) -> ExitCode {
         say("");
+        self.tally.say_misses();
         let (mut bad, mut is_incomplete) = (false, false);
         for (suite, ended, time) in &self.stages {
             let why = match ended {
-                Ended::Ok => String::new(),
+                Ended::Ok | Ended::InPart => String::new(),
                 Ended::Failed(why) | Ended::NotRun(why) => format!(": {why}"),
             };
             bad |= matches!(ended, Ended::Failed(_));
-            is_incomplete |= matches!(ended, Ended::NotRun(_));
+            is_incomplete |= matches!(ended, Ended::NotRun(_) | Ended::InPart);
             say(&format!(
                 "{:<8} {:>9}  {}{why}",
                 ended.word(),
@@ -88,21 +98,26 @@ impl Summary {
             minutes(time)
         ));
         if is_incomplete {
-            say("!! INCOMPLETE: the suites marked NOT RUN were skipped");
+            say("!! INCOMPLETE: what is marked NOT RUN has not passed");
         }
-        for case in &self.tally.failed {
-            say(&format!("!! FAILED: {case:.700}"));
+        if let Ok(files) = crate::lab::files()
+            && bad
+        {
+            say(&format!(
+                "the lab's files are in {} until the next run",
+                files.display()
+            ));
         }
         say("`cargo xtask long` has the checks that take longer");
-        if self.stages.iter().any(|(suite, ..)| suite.is_end_to_end()) {
-            crate::print(&format!(
-                "{} passed, {} failed",
-                self.tally.passed,
-                self.tally.failed.len()
-            ));
+        let has_cases =
+            |(suite, ended, _): &(Suite, Ended, _)| suite.is_end_to_end() && !matches!(ended, Ended::NotRun(_));
+        if self.stages.iter().any(has_cases) {
+            crate::print(&self.tally.to_string());
         }
         if bad || ci && is_incomplete {
             ExitCode::FAILURE
+        } else if is_incomplete && long::is_recording() {
+            ExitCode::from(long::NOT_RUN)
         } else {
             ExitCode::SUCCESS
         }

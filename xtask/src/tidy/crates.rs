@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -112,6 +112,15 @@ pub(crate) fn metadata(root: &Path) -> Result<Value> {
         bail!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
     serde_json::from_slice(&output.stdout).context("cargo metadata did not print JSON")
+}
+
+/// Where cargo puts the programs, and all else that it builds.
+pub(crate) fn build_folders(root: &Path) -> Result<[PathBuf; 2]> {
+    let metadata = metadata(root)?;
+    let target = metadata["target_directory"]
+        .as_str()
+        .context("cargo names no target directory")?;
+    Ok([target, metadata["build_directory"].as_str().unwrap_or(target)].map(PathBuf::from))
 }
 
 pub(super) fn check(metadata: &Value) -> Result<Vec<String>> {

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::lab;
 
-pub(crate) use crates::metadata;
+pub(crate) use crates::{build_folders, metadata};
 
 /// Runs all checks and prints the findings.
 ///

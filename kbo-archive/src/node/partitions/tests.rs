@@ -274,7 +274,7 @@ fn a_swap_back_without_room_for_its_copy_fails_and_is_completed_later() {
             .success()
     };
     if !run_on_root("mount", &["-t", "tmpfs", "-o", "size=2m", "tmpfs"]) {
-        return assert!(std::env::var_os("CI").is_none(), "cannot mount a tmpfs");
+        return kbo_testing::needs::left_out("cannot mount a tmpfs");
     }
     let dirs = staged(root.path());
     let (segment, filler) = (

@@ -38,7 +38,7 @@ impl Scene {
                 .status()
                 .is_ok_and(|status| status.success())
         {
-            assert!(std::env::var_os("CI").is_none(), "cannot mount here");
+            kbo_testing::needs::left_out("cannot mount here");
             return None;
         }
         let dirs = [DirSpec {

@@ -125,7 +125,7 @@ fn a_snapshot_that_cannot_be_read_is_an_error_and_hides_no_failed_prune() {
 #[test]
 fn what_root_writes_into_the_repository_of_another_user_is_that_users() {
     if !rustix::process::geteuid().is_root() {
-        return;
+        return kbo_testing::needs::left_out("it needs root");
     }
     let scene = with_repository();
     done(&scene, &["repository", "init"]);

@@ -28,12 +28,7 @@ impl Browser {
     pub(super) fn start() -> Option<Self> {
         let version = Command::new("chromium").arg("--version").output();
         if !version.is_ok_and(|output| output.status.success()) {
-            assert!(
-                std::env::var_os("CI").is_none(),
-                "chromium does not work here, and on CI nothing is left out"
-            );
-            // Past the test harness, which would hide it.
-            let _ = writeln!(std::io::stderr(), "SKIPPED: the page of the report needs chromium");
+            kbo_testing::needs::left_out("it needs chromium");
             return None;
         }
         let profile = tempfile::tempdir().unwrap();

@@ -46,8 +46,7 @@ impl Conforming {
         if conforming.mount(&conforming.dir(Dataset::Data)) {
             return Some(conforming);
         }
-        assert!(std::env::var_os("CI").is_none(), "this user cannot mount filesystems");
-        eprintln!("NOT RUN: this user cannot mount filesystems");
+        kbo_testing::needs::left_out("this user cannot mount filesystems");
         None
     }
 

@@ -26,8 +26,7 @@ impl Frozen {
         let hierarchies = [all.to_owned(), all.join("unified"), all.join("freezer")];
         let made: Vec<Self> = hierarchies.iter().filter_map(|root| Self::new(root, test)).collect();
         if made.is_empty() {
-            assert!(std::env::var_os("CI").is_none(), "no cgroup can be created here");
-            eprintln!("NOT RUN: no cgroup can be created here");
+            kbo_testing::needs::left_out("no cgroup can be created here");
         }
         made
     }

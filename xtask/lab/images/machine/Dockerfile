@@ -1,5 +1,5 @@
 # A machine without a container engine: Debian with systemd and sshd, Apache's tarball in /opt/kafka, and Confluent's packages.
-# DEBIAN is for another release, or for a BASE that was pulled, and is no Debian.
+# DEBIAN is for another release.
 ARG BASE
 ARG DEBIAN=$BASE
 FROM $BASE AS kafka

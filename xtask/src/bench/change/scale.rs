@@ -12,7 +12,7 @@ use crate::bench::memory::{AGENT, CENTRE};
 use crate::bench::table::{Figure, Wanted};
 use crate::lab::{Kind, Shape};
 use crate::s3::Running;
-use crate::test::{EVERYTHING, cargo_command};
+use crate::test::benchmark;
 
 pub(super) fn history() -> Result<Vec<Figure>> {
     let site = Site::new(Kind::Docker, &smallest(Kind::Docker, 1), 4, 1)?;
@@ -65,14 +65,13 @@ fn commands(site: &Site, kbo: &Kbo, count: usize) -> Result<[Vec<f64>; 3]> {
     crate::say(&format!("bench: filling the repository up to {count} backups"));
     let listed = |list: &serde_json::Value| list["data"].as_array().map_or(0, Vec::len);
     // This is not timed, so the build of the tests will do.
-    let filled = cargo_command()?
-        .args(EVERYTHING)
-        .args(["--bench", "repository", "--", "--fill"])
+    let filled = benchmark("repository", &["--workspace", "--all-features"])?
+        .arg("--fill")
         .arg(&kbo.config)
         .arg((count - listed(&kbo.run(&["list"])?)).to_string())
         .status();
     ensure!(
-        filled.context("cannot run cargo")?.success(),
+        filled.context("cannot run the benchmark")?.success(),
         "cannot fill the repository"
     );
     let [mut backups, mut lists, mut statuses] = [const { Vec::new() }; 3];

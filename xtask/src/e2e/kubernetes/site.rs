@@ -26,7 +26,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(super) fn new(cluster: Kubernetes, chart: Chart, program: PathBuf) -> Result<Self> {
-        let folder = lab::workspace()?.join("target/lab/kubernetes").join(chart.name);
+        let folder = lab::files()?.join("kubernetes").join(chart.name);
         let kbo = Kbo::new(program, PathBuf::new(), folder.clone())?.unconfigured(&folder, &folder.join("home"))?;
         let kbo = kbo.with("KUBECONFIG", cluster.path(&format!("state/{}.conf", chart.name)));
         Ok(Self {

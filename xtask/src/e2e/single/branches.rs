@@ -192,6 +192,7 @@ fn forgotten(scene: &mut Scene) -> Result<()> {
     kbo.expect(0, &["branches", "remove", &broken])?;
     node.docker(&["exec", &host, "pkill", "-KILL", "java"])?;
     wait_until("the branch is lost", SOON, || Ok(states(kbo)? == ["lost"]))?;
+    crate::lab::require_cgroup_controllers()?;
     node.docker(&["update", "--memory=300m", "--memory-swap=-1", &host])?;
     kbo.expect(3, &["branch", "--idle=20"])?.says("of memory")?;
     node.docker(&["update", "--memory=4g", "--memory-swap=-1", &host])?;

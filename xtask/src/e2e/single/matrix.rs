@@ -100,7 +100,6 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         "no row matches; there are {}",
         names().join(", ")
     );
-    lab::possible()?;
     Image::use_real(args.real_images);
     let commit = crate::played::commit()?;
     let program = crate::test::kbo_program()?;

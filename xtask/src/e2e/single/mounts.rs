@@ -79,7 +79,6 @@ fn mounts(scene: &mut Scene) -> Result<()> {
 
 /// The backup has the file, and a restore tells once it has been replaced on the machine.
 fn single_file(project: &Project<'_>) -> Result<()> {
-    crate::lab::install(&[("zstd", "zstd")])?;
     let plan = || project.kbo.expect(0, &["restore", "latest", "--dry-run"]);
     ensure!(!plan()?.tells("jaas.conf"), "an unchanged file is named");
     fs::write(project.folder.join("new.conf"), format!("{JAAS}\n"))?;

@@ -31,7 +31,6 @@ pub(super) struct Project<'a> {
 impl<'a> Project<'a> {
     /// An empty folder, for a container with the image's defaults.
     pub(super) fn empty(scene: &'a Scene) -> Result<Self> {
-        lab::install(&[("kcat", "kcat")])?;
         let folder = scene.dir.join(&scene.node.name);
         fs::create_dir_all(&folder)?;
         Ok(Self {

@@ -21,7 +21,6 @@ with KafkaContainer(sys.argv[1]).with_kraft() as kafka:
 
 /// A project of which only the backup `seeded` is left, with Maven's file.
 fn seeded(scene: &Scene) -> Result<Project<'_>> {
-    lab::install(&[("mvn", "maven")])?;
     let project = Project::filled(scene, Image::APACHE, &[])?;
     fs::write(project.folder.join("customers"), CUSTOMERS)?;
     project.kcat(&["-P", "-t", "customers", "-l", "customers"])?;

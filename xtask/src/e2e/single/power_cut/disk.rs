@@ -101,6 +101,7 @@ impl Drop for Disk {
 
 /// Mounts a file, and returns the number of its loop device.
 fn attach(image: &Path, mount: &Path) -> Result<u64> {
+    crate::lab::require_loop_devices()?;
     let found = Command::new("losetup").args(["--find", "--show"]).arg(image).output();
     let found = found.context("cannot run losetup")?;
     let said = String::from_utf8_lossy(&found.stderr);

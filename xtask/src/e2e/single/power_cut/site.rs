@@ -17,7 +17,7 @@ use crate::e2e::kbo::{Kbo, Ran, Running};
 use crate::e2e::left_in_store;
 use crate::e2e::nodes::wait_until;
 use crate::e2e::single::{SEGMENT, Scene};
-use crate::lab::{self, Single};
+use crate::lab::Single;
 
 /// Kafka's user in the image.
 const APPUSER: u32 = 1000;
@@ -33,7 +33,6 @@ pub(super) struct Site<'a> {
 impl<'a> Site<'a> {
     /// Starts the node. A repository is only configured, and not created.
     pub(super) fn start(scene: &'a mut Scene, has_repository: bool) -> Result<Self> {
-        lab::install(&[("mkfs.ext4", "e2fsprogs"), ("losetup", "mount"), ("pgrep", "procps")])?;
         let node_disk = Disk::new(&scene.dir.join("node"))?;
         let store_disk = Disk::new(&scene.dir.join("store"))?;
         let (data, store) = (node_disk.path().join("data"), store_disk.path());
