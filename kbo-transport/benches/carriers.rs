@@ -2,7 +2,7 @@
 //! wall-clock time and in CPU time of this process, which a busy machine does not distort. Prints one JSON line per
 //! figure. The stand-in agent costs next to nothing.
 //!
-//! `cargo bench -p kbo-transport`
+//! In `cargo xtask lab shell`, run the program that `cargo bench -p kbo-transport --no-run` names.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,

@@ -24,7 +24,7 @@ is_unchanged() {
 hand_to() { chown -Rh "$1" "$checkout" "$cargo_home" "$target" "$build"; }
 as() {
   rm -f /tmp/asked
-  (cd "$checkout"; setpriv --reuid="$1" --regid="$1" --init-groups setsid --wait env --default-signal HOME="/home/$1" \
+  (cd "$checkout"; umask 002; setpriv --reuid="$1" --regid="$1" --init-groups setsid --wait env --default-signal HOME="/home/$1" \
     PATH="$rust/bin:/usr/bin" CARGO_HOME="$cargo_home" CARGO_TARGET_DIR="$target" CARGO_BUILD_BUILD_DIR="$build" \
     SUDO_ASKPASS=/srv/askpass sh -c "$2") 2>&1 | tee /srv/said
 }

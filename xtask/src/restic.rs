@@ -12,7 +12,7 @@ const VERSION: &str = "0.18.1";
 /// Runs the tests of the repository with that restic.
 pub(crate) fn test() -> Result<()> {
     let variables = [("KBO_RESTIC", built()?.into())];
-    unit::run_part("kbo-repository/repository", &[], &variables)
+    unit::run_part("kbo-repository/repository", &["--skip", "bucket::"], &variables)
 }
 
 /// The program in `target/restic`, which takes ten minutes to build the first time.
@@ -29,6 +29,8 @@ pub(crate) fn built() -> Result<PathBuf> {
         .arg("install")
         .arg(format!("github.com/restic/restic/cmd/restic@v{VERSION}"))
         .env("GOBIN", &folder)
+        // The lab has another C library than the host.
+        .env("CGO_ENABLED", "0")
         .status()
         .context("cannot run go")?;
     if !status.success() {

@@ -1,6 +1,5 @@
 //! `cargo xtask s3`: runs the tests that need an S3 server, on a real one.
 
-use std::ffi::OsString;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
@@ -59,21 +58,15 @@ pub fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// The test programs that have tests with a server, all in a module `bucket`.
-const TESTS: [&str; 2] = ["kbo-repository/repository", "kbo-cli/program"];
+pub(crate) const TESTS: [&str; 2] = ["kbo-repository/repository", "kbo-cli/program"];
 
 pub(crate) fn tests(server: Server) -> Result<()> {
-    let variables = [for_tests(server)?];
+    let variables = [("KBO_TEST_S3", built(server)?.into())];
+    // Others than kbo read the bucket in these tests.
+    lab::install(&[("aws", "awscli")])?;
     TESTS
         .iter()
         .try_for_each(|title| unit::run_part(title, &["bucket::"], &variables))
-}
-
-/// The variable with which the tests of the crates start a server.
-pub(crate) fn for_tests(server: Server) -> Result<(&'static str, OsString)> {
-    let program = built(server)?;
-    // Others than kbo read the bucket in these tests.
-    lab::install(&[("aws", "awscli")])?;
-    Ok(("KBO_TEST_S3", program.into()))
 }
 
 /// The program of a server. It is built if nobody has done so yet.
@@ -95,6 +88,8 @@ pub(crate) fn built(server: Server) -> Result<PathBuf> {
             server.package(),
         ])
         .env("GOBIN", &folder)
+        // The lab has another C library than the host.
+        .env("CGO_ENABLED", "0")
         .output()
         .context("cannot run go")?;
     if !built.status.success() {

@@ -40,6 +40,8 @@ const LEFT_OUT: &str = "NOT RUN: ";
 ///
 /// Fails if a test does, or if a test program crashed.
 pub(crate) fn run(programs: &[Program], left_out: &mut Vec<String>) -> Result<()> {
+    // kbo refuses work folders that the group may write.
+    rustix::process::umask(0o022.into());
     let mut run = || run_in(&logs()?, programs, left_out);
     // The Docker carrier is tried on a real engine.
     if lab::is_inside() { lab::with_engine(run) } else { run() }
@@ -51,10 +53,7 @@ pub(crate) fn run(programs: &[Program], left_out: &mut Vec<String>) -> Result<()
 ///
 /// Fails if one of them does, or if there is none.
 pub(crate) fn run_long(tests: &Long) -> Result<()> {
-    let mut variables = Vec::from_iter(tests.size.map(|(name, size)| (name, size.into())));
-    if tests.filter.contains("bucket::") {
-        variables.push(crate::s3::for_tests(crate::s3::Server::default())?);
-    }
+    let variables = Vec::from_iter(tests.size.map(|(name, size)| (name, size.into())));
     run_part(tests.program, &[tests.filter], &variables)
 }
 
@@ -114,7 +113,14 @@ fn at_once<'a>(logs: &Path, programs: &'a [Program]) -> Result<Vec<(&'a Program,
             command.args(more).args(long::skipped(&program.title()));
             let unmet = needs::unmet(&program.title());
             command.args(unmet.iter().flat_map(|(part, _)| ["--skip", part]));
-            let mut outcome = attempt(logs, program, command)?;
+            let mut outcome = if unmet.iter().any(|(part, _)| part.is_empty()) {
+                Outcome {
+                    passed: true,
+                    ..Outcome::default()
+                }
+            } else {
+                attempt(logs, program, command)?
+            };
             outcome
                 .left_out
                 .extend(unmet.iter().map(|(part, lack)| format!("{part}*: {lack}")));

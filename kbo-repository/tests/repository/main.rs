@@ -39,6 +39,8 @@ mod restic;
 #[cfg(test)]
 mod reusing;
 #[cfg(test)]
+mod sending;
+#[cfg(test)]
 mod server;
 #[cfg(test)]
 mod sharing;

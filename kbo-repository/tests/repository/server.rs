@@ -43,9 +43,7 @@ impl Server {
     /// The same, with TLS if there is a folder with `public.crt` and `private.key`.
     pub(crate) fn start_with(certificates: Option<&Path>) -> Option<Self> {
         let Some(program) = std::env::var_os("KBO_TEST_S3") else {
-            // Written past the test harness, which would hide it.
-            let why = "KBO_TEST_S3 names no S3 server; `cargo xtask test --suite s3` does";
-            let _ = writeln!(std::io::stderr(), "SKIPPED: {why}");
+            kbo_testing::needs::left_out("KBO_TEST_S3 names no S3 server; `cargo xtask test --suite s3` does");
             return None;
         };
         let temp = tempfile::tempdir().unwrap();

@@ -284,6 +284,9 @@ fn docker(arguments: &[&str]) -> Option<String> {
 }
 
 async fn a_real_engine_obeys() {
+    if !kbo_testing::needs::lab() {
+        return;
+    }
     if !Path::new(DOCKER_SOCKET).exists() || docker(&["version"]).is_none() {
         kbo_testing::needs::left_out(&format!("no Docker engine answers at {DOCKER_SOCKET}"));
         return;

@@ -20,6 +20,7 @@ pub(crate) struct Systemd(Node);
 impl Systemd {
     /// `None` where there is no engine or no systemd, which is said.
     pub(crate) async fn boot() -> Option<Self> {
+        kbo_testing::needs::lab().then_some(())?;
         let systemd = Self(Node::said(Self::started())?);
         until("systemd runs", || {
             systemd.systemctl(&["is-system-running"]) == "running"

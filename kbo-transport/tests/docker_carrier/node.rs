@@ -56,6 +56,7 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a container. If something is missing, prints what it is, and fails in CI.
     pub(crate) fn start() -> Option<Self> {
+        kbo_testing::needs::lab().then_some(())?;
         Self::said(Self::try_start())
     }
 

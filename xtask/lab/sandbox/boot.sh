@@ -90,4 +90,4 @@ unshare --mount sh -ec 'mount --bind /run/host-resolv.conf /etc/resolv.conf
   exec slirp4netns --configure --mtu=65520 --ready-fd=3 --netns-type=path /run/network eth0' 3>/run/connected &
 read -r -n 1 </run/connected
 # A shell's background jobs ignore Ctrl-C, and the tests send it.
-exec nsenter --net=/run/network env --default-signal tini -- /run/lab/xtask lab inside
+exec setsid nsenter --net=/run/network env --default-signal tini -- /run/lab/xtask lab inside

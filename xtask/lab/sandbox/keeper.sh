@@ -45,13 +45,15 @@ sweep() {
       find "$group" -name freezer.state -exec sh -c 'echo THAWED | tee "$@"' - {} + &>/dev/null || true
       find "$group" -depth -type d -delete 2>/dev/null || sleep 0.1
     done
+    [ ! -d "$group" ] || { echo "the processes in the cgroup $group do not end" >&2; exit 1; }
   done
   remove "$1/disk"
 }
 
 if [ "$command" = clean ]; then
   for run in "$cache"/run-*; do
-    flock --wait 20 "$run/busy" true || { echo "a lab is running, with its files in $run; end its command first" >&2; exit 1; }
+    exec {busy}<"$run/busy"
+    flock --wait 60 $busy || { echo "a lab is running, with its files in $run; end its command first" >&2; exit 1; }
     sweep "$run"
   done
   remove "$cache"/{run,system}-*
@@ -66,11 +68,13 @@ system=$cache/system-$(cat "$here/system.sh" "$here/../pom.xml" "$run/line/ca.cr
 mkdir -p -m 700 "$system"
 exec 7<"$system"
 flock --shared 7
+touch "$system"
 [ -e "$system/complete" ] || echo "lab: installing a Debian into $cache (takes some minutes, once)" >&2
 
 keep() {
   exec </dev/null >>"$run/log" 2>&1
-  for other in "$cache"/system-*; do flock --nonblock "$other" rm -rf --one-file-system "$other/complete" "$other" || true; done
+  # Other commits may have another Debian. It goes after a week without use.
+  find "$cache"/system-* -maxdepth 0 -mtime +7 -exec flock --nonblock {} rm -rf --one-file-system {}/complete {} \;
   sweep "$run"
   remove "$run/files"
   mkdir -m 700 "$run/disk"
@@ -93,14 +97,21 @@ keep() {
     exec env -i PATH="$PATH" "${proxies[@]}" setpriv --pdeathsig=KILL unshare --mount --pid --uts --ipc --cgroup --kill-child --mount-proc \
       bash "$here/boot.sh" "$system" "$run" "$cgroup" "$@" 7<&- 8<&- 9<&-
   ) &
-  sandbox=$!
+  sandbox=$! is_ending=false
+  trap 'is_ending=true' TERM
   # xtask holds this lock for as long as it lives. A task that runs notices its end too, and gets a moment to thaw its disks.
   while kill -0 $sandbox 2>/dev/null; do
-    if flock --wait 0.2 8; then timeout 2 tail --pid=$sandbox -s 0.1 -f /dev/null || kill -KILL $sandbox || true; fi
+    if $is_ending || flock --wait 0.2 8; then
+      [ ! -e "$run/disk/layer" ] || timeout 20 tail --pid=$sandbox -s 0.1 -f /dev/null || true
+      kill -KILL $sandbox 2>/dev/null || true
+    fi
+  done
+  # What the task has written into its user's folders belongs to that user.
+  [ -O "$run" ] || for path in "$run/files" "$@"; do
+    [ "$path" = "$run/files" ] || [ "$(stat -Lc %u "$path")" = "$(stat -c %u "$run")" ] || continue
+    find "$path" -xdev -path "$cache" -prune -o -uid 0 -cnewer "$run/line/alive" -exec chown --no-dereference --reference="$run" {} + || true
   done
   sweep "$run"
-  # What the task has written belongs to its user.
-  [ -O "$run" ] || find "$run/files" "$@" -xdev -uid 0 -cnewer "$run/line/alive" -exec chown --no-dereference --reference="$run" {} +
 }
 
 if [ "$command" = run ]; then

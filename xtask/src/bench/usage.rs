@@ -59,7 +59,7 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn new() -> Result<Self> {
-        let folder = crate::target_dir()?;
+        let folder = crate::lab::files().or_else(|_| crate::target_dir())?;
         let free = free(&folder)?;
         Ok(Self {
             earlier: pids().collect(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::shell::Output;
-use super::{engine, image};
+use super::{engine, image, paths};
 
 /// Temporary name of the image.
 const TAG: &str = "kbo-lab/debian:clean";
@@ -13,7 +13,7 @@ const TAG: &str = "kbo-lab/debian:clean";
 /// Runs a shell script in the container, without network. `mounts` are files and folders of this machine to mount
 /// read-only.
 pub(crate) fn in_debian(mounts: &[(&Path, &str)], script: &str, args: &[&str]) -> Result<Output> {
-    let base = image::debian()?;
+    let base = paths::lock().and_then(|_lock| image::debian())?;
     super::with_engine(|| {
         engine::docker()
             .args(["import"])

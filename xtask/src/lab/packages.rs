@@ -1,12 +1,11 @@
 //! Programs that only some tasks need. `xtask/lab/sandbox/system.sh` has those that every lab has.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
 
 use anyhow::{Result, ensure};
 
-use super::sandbox;
 use super::shell::Cmd;
+use super::{paths, sandbox};
 
 /// Installs these programs into the sandbox, each from its Debian package.
 ///
@@ -14,9 +13,6 @@ use super::shell::Cmd;
 ///
 /// Fails if that does not work. On the host it installs nothing, and fails if one is missing.
 pub fn install(needs: &[(&str, &str)]) -> Result<()> {
-    // apt does not wait for another apt.
-    static ONE_APT: Mutex<()> = Mutex::new(());
-    let _installing = ONE_APT.lock();
     let missing = needs.iter().filter(|(program, _)| !present(program));
     let packages = Vec::from_iter(missing.map(|(_, package)| *package));
     if packages.is_empty() {
@@ -27,6 +23,8 @@ pub fn install(needs: &[(&str, &str)]) -> Result<()> {
         sandbox::is_inside(),
         "programs are missing; on Debian and Ubuntu, install them as root with `apt-get install {names}`"
     );
+    // apt does not wait for another apt.
+    let _installing = paths::lock()?;
     crate::say(&format!("lab: installing {names}"));
     let apt = || Cmd::new("apt-get").env("DEBIAN_FRONTEND", "noninteractive").arg("-qq");
     apt().arg("update").run()?;

@@ -1,7 +1,6 @@
 //! The lab's programs in Python. Their packages are installed on first use, into an environment of their own.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 
@@ -9,9 +8,11 @@ use super::paths;
 use super::shell::Cmd;
 
 /// Modules, each with the package that has it.
-const PACKAGES: [(&str, &str); 3] = [
+const PACKAGES: [(&str, &str); 4] = [
     ("confluent_kafka", "confluent-kafka==2.16.1"),
     ("testcontainers", "testcontainers==4.15.0"),
+    // Its module for Kafka imports this without asking for it.
+    ("testcontainers", "packaging"),
     ("xdist", "pytest-xdist==3.8.0"),
 ];
 
@@ -22,8 +23,7 @@ pub(super) fn librdkafka_client() -> Result<Cmd> {
 
 /// Returns a Python that has these modules.
 pub(crate) fn python(modules: &[&str]) -> Result<PathBuf> {
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _installing = paths::lock()?;
     let made = paths::cache_dir()?.join("python");
     let python = made.join("bin/python");
     if Cmd::new(&python)

@@ -111,10 +111,13 @@ impl Long {
     }
 }
 
-/// The arguments with which a test program leaves its long tests out.
+/// The arguments with which a test program leaves its long tests out, and those of the suite s3.
 pub(super) fn skipped(program: &str) -> impl Iterator<Item = &'static str> {
     let own = LONG
         .iter()
         .filter(move |long| long.program == program && long.size.is_none());
-    own.flat_map(|long| ["--skip", long.filter])
+    let of_s3 = crate::s3::TESTS.contains(&program).then_some("bucket::");
+    own.map(|long| long.filter)
+        .chain(of_s3)
+        .flat_map(|filter| ["--skip", filter])
 }

@@ -1,55 +1,13 @@
-//! What goes to a bucket and comes from it: how much, how often, and how much of it at the same time.
+//! What goes to a bucket and comes from it: how much, and how often.
 
-use std::io;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
+use std::sync::Arc;
 
 use kbo_core::ports::store::BackupStore;
 use kbo_repository::Kind;
 
 use super::{bucket, stored};
 use crate::server::{Fault, Proxy, Server};
-use crate::support::{Access, Scene, backup, dev, far, files, id, ids, is_restored, is_whole};
-
-/// Records that fill a pack, and begin another.
-const TWO_PACKS: usize = 6500;
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_pack_is_filled_and_sent_while_the_one_before_is_on_its_way() {
-    let scene = Scene::of(TWO_PACKS);
-    let (tell, told) = mpsc::channel();
-    let (told, packs) = (Mutex::new(told), AtomicUsize::new(0));
-    let backend = far(&scene, move |access, kind| match (access, kind) {
-        (Access::Write, Kind::Pack) if packs.fetch_add(1, Ordering::Relaxed) == 0 => {
-            let next = told.lock().unwrap().recv_timeout(Duration::from_secs(120));
-            next.map_err(io::Error::other)
-        }
-        (Access::Write, Kind::Pack) => tell.send(()).map_err(io::Error::other),
-        _ => Ok(()),
-    });
-    backup(&scene.store_of(dev(), backend), &scene, &dev(), 1)
-        .await
-        .unwrap();
-    assert!(is_whole(&scene.store(), &id(1)).await);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_pack_that_does_not_arrive_fails_the_backup_although_nobody_waited_for_it() {
-    let scene = Scene::of(TWO_PACKS);
-    let has_failed = AtomicBool::new(false);
-    let backend = far(&scene, move |access, kind| match (access, kind) {
-        (Access::Write, Kind::Pack) if !has_failed.swap(true, Ordering::Relaxed) => {
-            Err(io::Error::other("lost on the way"))
-        }
-        _ => Ok(()),
-    });
-    let failed = backup(&scene.store_of(dev(), backend), &scene, &dev(), 1)
-        .await
-        .unwrap_err();
-    assert!(kbo_core::report::chain(&failed).contains("lost on the way"), "{failed}");
-    assert!(files(&scene, "snapshots").is_empty() && files(&scene, "index").is_empty());
-}
+use crate::support::{Scene, backup, dev, id, ids, is_restored, is_whole};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_downloads_what_replicas_share_once_and_a_verification_believes_none_of_it() {

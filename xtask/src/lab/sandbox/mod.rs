@@ -195,13 +195,14 @@ fn shared(task: &Order) -> Result<Vec<PathBuf>> {
         all.extend([folder.canonicalize()?, folder]);
     }
     let own = task.variables.iter().filter(|(name, _)| name.starts_with("KBO_"));
-    let named = own.map(|(_, value)| value).chain(&task.command).map(PathBuf::from);
-    all.extend(named.filter(|path| path.is_absolute() && path.is_file()));
+    let named = own.map(|(_, value)| value).chain(&task.command[1..]);
+    let named = named.filter_map(|word| Path::new(word.rsplit('=').next()?).canonicalize().ok());
+    all.extend(named.filter(|path| path.is_file()));
     all.extend(crate::test::under_test().and_then(|program| program.with_file_name("examples").canonicalize().ok()));
     all.extend(
         crate::stranger::toolchain()?
             .into_iter()
-            .filter(|folder| folder.is_dir() && !folder.starts_with("/usr")),
+            .filter(|folder| folder.is_dir() && !["/usr", "/usr/local"].map(PathBuf::from).contains(folder)),
     );
     let is_outermost = |path: &&PathBuf| !path.ancestors().skip(1).any(|above| all.contains(above));
     Ok(all.iter().filter(is_outermost).cloned().collect())
@@ -235,8 +236,11 @@ fn connect() -> Result<UnixStream> {
 /// The sandbox's own program: runs the task. When it returns, the kernel ends all processes in the sandbox.
 pub(super) fn inside() -> Result<()> {
     /// A process that writes to a frozen disk cannot be killed.
-    const THAW: &str = r#"for pid in $(lsns --type mnt --noheadings --output PID); do
-        grep ^/dev/loop /proc/$pid/mounts | while read -r _ at _; do fsfreeze --unfreeze "/proc/$pid/root$at"; done; done"#;
+    const THAW: &str = r#"kill -STOP -1; kill -CONT $PPID
+        for pid in $(lsns --type mnt --noheadings --output PID); do
+            grep ^/dev/loop /proc/$pid/mounts | while read -r _ at _; do fsfreeze --unfreeze "/proc/$pid/root$(printf %b "$at")"; done
+        done"#;
+    require()?;
     let obeyed = line::obey(&connect()?, |_| {});
     // It fails for a disk that is not frozen.
     Cmd::new("sh").args(["-c", THAW]).succeeds();

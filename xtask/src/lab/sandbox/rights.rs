@@ -24,6 +24,10 @@ impl Way {
         if !packages::present("apt-get") {
             return Err(Lack::new("the lab is built with apt, so it needs Debian or Ubuntu"));
         }
+        Lack::unless(
+            cfg!(target_feature = "crt-static"),
+            "the lab needs static programs: unset RUSTFLAGS, which overrides .cargo/config.toml",
+        )?;
         if rustix::process::geteuid().is_root() {
             return Ok(vec![Self::Root]);
         }
