@@ -85,6 +85,12 @@ hostname lab
 
 touch /run/network
 unshare --net=/run/network sh -ec 'mount -t sysfs sysfs /sys; mount --move /run/cgroup /sys/fs/cgroup'
+if [ -d /sys/fs/cgroup/cpu ]; then
+  # In the root, each thread would weigh as much as all containers together.
+  mkdir /sys/fs/cgroup/cpu/session
+  echo 2048 >/sys/fs/cgroup/cpu/session/cpu.shares
+  echo 0 >/sys/fs/cgroup/cpu/session/cgroup.procs
+fi
 mkfifo /run/connected
 unshare --mount sh -ec 'mount --bind /run/host-resolv.conf /etc/resolv.conf
   exec slirp4netns --configure --mtu=65520 --ready-fd=3 --netns-type=path /run/network eth0' 3>/run/connected &

@@ -93,6 +93,8 @@ keep() {
       done
       echo 0 >"$hierarchy/$cgroup/cgroup.procs"
     done
+    # Otherwise the lints, which run outside, would weigh as much as all clusters together.
+    [ ! -d /sys/fs/cgroup/cpu ] || echo 4096 >"/sys/fs/cgroup/cpu/${cgroup%/*}/cpu.shares"
     ulimit -n 65536 2>/dev/null || ulimit -n hard
     exec env -i PATH="$PATH" "${proxies[@]}" setpriv --pdeathsig=KILL unshare --mount --pid --uts --ipc --cgroup --kill-child --mount-proc \
       bash "$here/boot.sh" "$system" "$run" "$cgroup" "$@" 7<&- 8<&- 9<&-
