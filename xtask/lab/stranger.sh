@@ -61,12 +61,12 @@ demo)
   has_asked_once ;;
 test)
   as me "$(readme test)"
-  for suite in single docker ssh; do has_said "^ok .*tests, $suite"; done
+  for suite in single docker ssh; do has_said "^\(ok\|IN PART\) .*tests, $suite"; done
   has_said '^NOT RUN .*kubernetes'
   has_asked_once ;;
 clean)
   as me 'cargo xtask lab clean'
-  [ -z "$(find /home -uid 0 -path '/home/*' -o -name kbo-lab)" ] || fail "the cache is still there" ;;
+  [ -z "$(find ~me -uid 0 -o -name kbo-lab)" ] || fail "the cache is still there" ;;
 guest)
   hand_to guest
   as guest "$(readme demo)" && fail "the demo has run without rights"

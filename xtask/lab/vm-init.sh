@@ -7,6 +7,12 @@ name=$2
 dir=$3
 
 hostname "$name"
+# A VM has processors of its own, so its sshd does not queue behind the tests of other suites.
+if [ -d /sys/fs/cgroup/cpu ]; then
+    mkdir -p "/sys/fs/cgroup/cpu/vm-$name"
+    echo 2048 >"/sys/fs/cgroup/cpu/vm-$name/cpu.shares"
+    echo 0 >"/sys/fs/cgroup/cpu/vm-$name/cgroup.procs"
+fi
 # Mount the VM's directory below /run for now, because the following mounts may hide its original path.
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/vm /run/sshd /run/lock

@@ -17,6 +17,9 @@ pub struct Args {
     /// Only these steps
     #[arg(value_parser = STEPS, default_values = STEPS)]
     steps: Vec<String>,
+    /// Then open the lab's shell, in which the machine is the container `stranger`
+    #[arg(long)]
+    keep: bool,
 }
 
 /// The folders of the host's Rust and of its downloaded crates, which the stranger borrows.
@@ -49,6 +52,10 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 .status()?;
             ensure!(status.success(), "the stranger's step `{step}` has ended with {status}");
         }
-        Ok(ExitCode::SUCCESS)
+        if args.keep {
+            lab::open_shell()
+        } else {
+            Ok(ExitCode::SUCCESS)
+        }
     })
 }

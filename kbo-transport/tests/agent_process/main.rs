@@ -3,7 +3,7 @@
 //! This program uses no test harness. It is the test, the agent that the test starts, the client that gets killed, and
 //! the process in the container. Without arguments it runs the tests.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "a test")]
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
 mod carriers;
 #[expect(dead_code, reason = "the tests of the Docker carrier use the rest")]

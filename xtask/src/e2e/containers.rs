@@ -136,6 +136,8 @@ fn for_node(text: String, node: &str, keys: &str) -> String {
 }
 
 fn otherwise(world: &mut World) -> Result<()> {
+    // Without them, the engine drops a limit on memory.
+    crate::lab::require_cgroup_controllers()?;
     let digest = world.seeded()?;
     let node = world.broker(3);
     let before = nodes::containers(&world.lab)?;

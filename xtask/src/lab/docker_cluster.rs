@@ -113,7 +113,7 @@ fn run_container(node: &Node, nodes: &[Node], shape: &Shape, tag: &str) -> Resul
                 .iter()
                 .map(|other| format!("--add-host={}:{}", other.name, other.ip)),
         )
-        .args(["--label", LABEL])
+        .args(["--label", &format!("{LABEL}=cluster")])
         .args([
             "--restart",
             "always",
@@ -158,9 +158,8 @@ fn write_config(dir: &Path, nodes: &[Node], shape: &Shape, tag: &str) -> Result<
     let hosts: Vec<String> = nodes.iter().map(|node| format!("{}:{}", node.name, node.ip)).collect();
     text.push_str(&format!(
         "\n[defaults.container]\nimage = {tag:?}\n{}network = {NETWORK:?}\nports = []\nrestart = \"always\"\nextra_hosts = {hosts:?}\n\
-         labels = {{ {LABEL:?} = {:?} }}\n",
+         labels = {{ {LABEL:?} = \"cluster\" }}\n",
         kafka::container_toml(Kind::Docker, shape, DATA),
-        dir.display().to_string(),
     ));
     for node in nodes {
         text.push_str(&format!(
