@@ -151,6 +151,16 @@ async fn the_store_of_0_4_is_restored_with_its_pod() {
     assert_eq!(open_entries(&store).await, 8);
 }
 
+#[tokio::test]
+async fn a_store_with_a_single_mounted_file_is_restored() {
+    let (_temp, store) = copy("mounted");
+    let listed = is_restored(&store).await;
+    let manifest = listed[0].manifest.as_ref().unwrap();
+    let archive = manifest.mounted_files(&manifest.nodes[0].name).unwrap();
+    let files = store.files(&manifest.id, &archive.name).await.unwrap();
+    assert!(files.iter().any(|file| file.path == "etc/kafka/jaas.conf"), "{files:?}");
+}
+
 /// A manifest that uses every field.
 fn full() -> Manifest {
     let at = |text: &str| text.parse::<Timestamp>().unwrap();
