@@ -42,6 +42,7 @@ arrival)
     mkdir -p "$path" "$layer"/{upper,work}
     mount -t overlay -o "metacopy=on,lowerdir=/lent$path,upperdir=$layer/upper,workdir=$layer/work" overlay "$path"
   done
+  for number in $(seq 0 31); do mknod -m 600 "/dev/loop$number" b 7 "$number"; done
   cp /lent/etc/ssl/certs/ca-certificates.crt /etc/ssl/certs
   printf '#!/bin/sh\necho >>/tmp/asked; echo me\n' >/srv/askpass
   chmod +x /srv/askpass

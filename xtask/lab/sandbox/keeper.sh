@@ -12,7 +12,8 @@ if [ "$command" = docker ]; then
   # The image is empty, so that no registry is needed. The container gets the host's programs.
   image=$(tar --create --files-from=/dev/null | docker import -)
   trap 'docker rmi "$image" >/dev/null' EXIT
-  options=(--rm --privileged --network=host --cgroupns=host --log-driver=none --tmpfs=/tmp:exec --label=kbo.lab)
+  options=(--rm --network=host --cgroupns=host --log-driver=none --tmpfs=/tmp:exec --label=kbo.lab
+    --cap-add={SYS_ADMIN,NET_ADMIN,SYS_PTRACE,DAC_READ_SEARCH,LINUX_IMMUTABLE} --security-opt={seccomp,apparmor,systempaths}=unconfined)
   for path in /usr /bin /sbin /lib /lib64 /etc/apt /etc/alternatives "$here"; do
     [ ! -e "$path" ] || options+=(--volume="$path:$path:ro")
   done

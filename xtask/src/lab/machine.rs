@@ -65,11 +65,17 @@ impl Machine {
 
     /// Boots a machine on which a whole lab can run. It sees these folders below `/lent`.
     pub(crate) fn of_a_stranger<'a>(lent: impl IntoIterator<Item = &'a PathBuf>) -> Result<Self> {
+        super::require_loop_devices()?;
         let volumes = Vec::from_iter(
             lent.into_iter()
                 .map(|path| format!("--volume={0}:/lent{0}:ro", path.display())),
         );
-        let options = Vec::from_iter(volumes.iter().map(String::as_str).chain(["--privileged"]));
+        let mut options = Vec::from_iter(volumes.iter().map(String::as_str).chain(NESTING.split_whitespace()));
+        options.extend([
+            "--cap-add=LINUX_IMMUTABLE",
+            "--device=/dev/loop-control",
+            "--device-cgroup-rule=b 7:* rwm",
+        ]);
         Self::start(
             "stranger",
             &options,
