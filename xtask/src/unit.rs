@@ -246,8 +246,8 @@ mod tests {
             script("kbo-core", "computing", meet),
             script("kbo-cli", "program", meet),
             script("kbo", "other", meet),
-            script("kbo-transport", ON_THE_ENGINE[0], alone),
-            script("kbo-transport", ON_THE_ENGINE[1], alone),
+            script("kbo", ON_THE_ENGINE[0], alone),
+            script("kbo", ON_THE_ENGINE[1], alone),
         ];
         run_in(temp.path(), &programs, &mut vec![]).unwrap();
         for name in ON_THE_ENGINE {
