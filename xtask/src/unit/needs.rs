@@ -5,11 +5,13 @@ use crate::lab::{self, Lack};
 enum Need {
     Lab,
     LoopDevices,
+    /// More in /dev/shm than the 64 MB of a container.
+    SharedMemory,
     /// In PATH, or any file by its absolute path.
     Program(&'static str),
 }
 
-use Need::{Lab, LoopDevices, Program};
+use Need::{Lab, LoopDevices, Program, SharedMemory};
 
 const ZONES: Need = Program("/usr/share/zoneinfo/Europe/Berlin");
 
@@ -25,9 +27,7 @@ const NEEDS: &[(&str, Need, &str)] = &[
     ("kbo-certs/stores", Lab, ""),
     ("kbo-cli/program", Program("kill"), "endings:: hooks::an_interrupted_kbo menu:: store_process::"),
     ("kbo-cli/program", Program("ssh-keygen"), "a_passphrase_that_the_menu ctrl_c_at_a_passphrase"),
-    ("kbo-cli/program", Program("systemd-analyze"), "systemd_finds_nothing_wrong what_cannot_be_scheduled"),
     ("kbo-cli/program", Program("zstd"), "the_report_has_the_topics"),
-    ("kbo-cli/program", ZONES, "systemd_finds_nothing_wrong"),
     ("kbo-transport/agent_process", Program("kill"), ""),
     ("kbo-transport/docker_carrier", Lab, ""),
     ("kbo-transport/sources", Lab, "the_class_file_was_compiled the_jar_is_made_of_its_source"),
@@ -39,6 +39,14 @@ const NEEDS: &[(&str, Need, &str)] = &[
     ("xtask/sources", LoopDevices, "another_loop_device_and a_cut_keeps_only"),
     ("xtask/sources", Program("ssh-keygen"), "dist::sign::"),
     ("xtask/sources", Program("zstd"), "a_backup_of_a_real_cluster_that_was_stopped"),
+    // They give files the owners that a real backup has.
+    ("kbo-archive/store", Lab, "deep::each_kind_of_disorder deep::the_closed_segments deep::the_files_of_a_real deep::what_an_unclean_stop"),
+    ("kbo-archive/store", Lab, "the_store_of_0_ a_single_mounted_file topics::a_backup_of_an_earlier topics::a_running_cluster"),
+    ("kbo-repository/repository", Lab, "the_repositories_of_releases the_notes_of_0_3"),
+    // Their schedules run as root, with root's settings for SSH.
+    ("kbo-cli/program", Lab, "schedule:: hooks::a_scheduled_run_that_cannot second::what_would_be_no_second_copy"),
+    ("kbo-archive/store", SharedMemory, "a_folder_is_read_without_the_frames"),
+    ("kbo-repository/repository", SharedMemory, "a_large_archive_gives_single_partitions"),
 ];
 
 /// The parts of names that a program has to leave out here, each with the reason.
@@ -48,6 +56,10 @@ pub(super) fn unmet(program: &str) -> Vec<(&'static str, Lack)> {
         let met = match need {
             Lab => Lack::unless(lab::is_inside(), "it needs the lab"),
             LoopDevices => lab::require_loop_devices(),
+            SharedMemory => {
+                let size = rustix::fs::statvfs("/dev/shm").map_or(0, |shm| shm.f_blocks * shm.f_frsize);
+                Lack::unless(size >= 1 << 30, "it needs 1 GB in /dev/shm")
+            }
             Program(name) => Lack::unless(lab::present(name), &format!("it needs {name}, or the lab")),
         };
         if let Err(lack) = met {
