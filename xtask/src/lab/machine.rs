@@ -73,6 +73,7 @@ impl Machine {
         let mut options = Vec::from_iter(volumes.iter().map(String::as_str).chain(NESTING.split_whitespace()));
         options.extend([
             "--cap-add=LINUX_IMMUTABLE",
+            "--shm-size=4g",
             "--device=/dev/loop-control",
             "--device-cgroup-rule=b 7:* rwm",
         ]);

@@ -45,8 +45,8 @@ const NEEDS: &[(&str, Need, &str)] = &[
     ("kbo-repository/repository", Lab, "the_repositories_of_releases the_notes_of_0_3"),
     // Their schedules run as root, with root's settings for SSH.
     ("kbo-cli/program", Lab, "schedule:: hooks::a_scheduled_run_that_cannot second::what_would_be_no_second_copy"),
-    ("kbo-archive/store", SharedMemory, "a_folder_is_read_without_the_frames"),
-    ("kbo-repository/repository", SharedMemory, "a_large_archive_gives_single_partitions"),
+    ("kbo-archive/store", SharedMemory, ""),
+    ("kbo-repository/repository", SharedMemory, ""),
 ];
 
 /// The parts of names that a program has to leave out here, each with the reason.
