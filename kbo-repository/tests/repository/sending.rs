@@ -45,5 +45,8 @@ async fn a_pack_that_does_not_arrive_fails_the_backup_although_nobody_waited_for
         .await
         .unwrap_err();
     assert!(kbo_core::report::chain(&failed).contains("lost on the way"), "{failed}");
-    assert!(files(&scene, "snapshots").is_empty() && files(&scene, "index").is_empty());
+    assert!(files(&scene, "snapshots").is_empty());
+    // Either pack may be sent first, and one that has arrived may be indexed. The next backup must not rely on the lost one.
+    backup(&scene.store(), &scene, &dev(), 2).await.unwrap();
+    assert!(is_whole(&scene.store(), &id(2)).await);
 }
