@@ -29,7 +29,7 @@ pub struct Args {
     /// Run nothing: list the checks in their turn, each with its last pass
     #[arg(long)]
     pub(crate) list: bool,
-    /// Touch each subject once, in two hours at most, with the checks whose turn it is
+    /// Touch each subject once, with the checks whose turn it is
     #[arg(long, conflicts_with_all = ["minutes", "only"])]
     release: bool,
 }
