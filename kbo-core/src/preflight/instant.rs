@@ -1,5 +1,7 @@
 //! Additional conditions for an instant backup: all nodes can be frozen, their files can be hardlinked, and the disks
 //! always hold all data.
+//!
+//! The settings of topics come from the nodes' metadata logs, so reading them needs no permission in Kafka.
 
 use super::degraded::broken_partitions;
 use super::log_dirs::data;

@@ -1,4 +1,7 @@
 //! Findings about membership: registered brokers and voters of the quorum that are not in kbo.toml.
+//!
+//! With Kafka before 4.0, there is no warning about such a broker if it is down and has no replicas. It has no records, so the
+//! backup is complete without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
