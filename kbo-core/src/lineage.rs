@@ -1,5 +1,8 @@
 //! The histories of one cluster id. The images format an empty disk with a fixed id, so a cluster that has lost all its data
 //! looks like the old one. Its directory ids and topic ids tell the difference.
+//!
+//! A cluster that shares none of these ids with any backup was reformatted. Backups of kbo 0.1 and 0.2 record no lineage, so the
+//! checksums of their files are compared instead.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Decides which backups expire. A pure function of the store's contents that also gives the reasons.
+//!
+//! A backup's age comes from its manifest, not from the times of its files. The allowance for one unusual pause needs at least three
+//! backups of the kind, and does not apply to a delay of up to an hour.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -3,6 +3,8 @@
 //!
 //! A prune needs an exclusive lock. It first writes an index without the packs to delete, and then deletes them. After a crash in
 //! between, packs are in two index files or in none, and the next prune completes the work.
+//!
+//! It reads the directories of all backups, however few were deleted. That is why small rotations prune at most once an hour.
 
 use std::collections::HashSet;
 use std::sync::Arc;

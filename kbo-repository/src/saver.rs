@@ -1,4 +1,6 @@
 //! Saves blobs, each only once. Several archives fill the same packs at the same time.
+//!
+//! A pack has 16 MiB in a folder and 8 MiB in a bucket, or 4 MiB if more than six nodes send data at once.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -18,7 +18,9 @@ fn commands() -> Vec<&'static str> {
     if !has_jq {
         kbo_testing::needs::left_out("a part of it needs jq");
     }
-    let blocks = DOCUMENT.split("\n```").collect::<Vec<_>>();
+    // The rest of the page is about repositories.
+    let (with_tar, _) = DOCUMENT.split_once("\n## Restore with restic alone\n").unwrap();
+    let blocks = with_tar.split("\n```").collect::<Vec<_>>();
     let is_wanted = |block: &&str| block.starts_with("sh\n") || (has_jq && block.starts_with("sh jq\n"));
     blocks
         .into_iter()

@@ -1,4 +1,4 @@
-//! The program of docs/repository-format.md restores a broker without kbo and without restic.
+//! The program of docs/restore-by-hand.md restores a broker without kbo and without restic.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use kbo_repository::Directory;
 
 use crate::support::{PASSWORD, Scene, backup, backup_of, content, dev, has};
 
-const DOCUMENT: &str = include_str!("../../../docs/repository-format.md");
+const DOCUMENT: &str = include_str!("../../../docs/restore-by-hand.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documents_program_restores_a_broker() {

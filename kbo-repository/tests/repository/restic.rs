@@ -372,7 +372,7 @@ async fn the_rotation_by_restic_in_the_manual_leaves_other_clusters_alone() {
         backup(&scene.store(), &scene, &dev(), second).await.unwrap();
         backup(&theirs, &scene, &other, second + 2).await.unwrap();
     }
-    let manual = include_str!("../../../docs/repository-format.md");
+    let manual = include_str!("../../../docs/restore-by-hand.md");
     let line = manual
         .split("restic forget ")
         .nth(1)

@@ -2,6 +2,9 @@
 //!
 //! `Config::on_second` exchanges the two repositories, so the copy back, the rotation and every other operation work on the
 //! second one unchanged.
+//!
+//! Backups are copied newest first. If another command holds the cluster's lock when the rotation is due, the copy needs attention,
+//! and the next one makes up for the rotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

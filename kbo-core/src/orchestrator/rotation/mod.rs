@@ -1,4 +1,8 @@
 //! Rotation: deciding over the store's backups, and removing those that have expired.
+//!
+//! The rotation after a backup deletes only what the backup's plan has listed, and the new backup stays good if it fails. A store
+//! renames a folder before it deletes it, so no listing shows half a backup. A rotation also removes the unfinished backups of killed
+//! runs.
 
 pub(super) mod verification;
 

@@ -1,4 +1,6 @@
 //! The access key of this machine's role, or of this container's, which a service on a local address hands out.
+//!
+//! That service is never asked through a proxy.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
