@@ -2,6 +2,10 @@
 //!
 //! Whoever reads a backup gives its store a [`Verdict`] ([`BackupStore::note`]). The store keeps the record with the copy, and
 //! every listing has it ([`Listed::health`]). So all who ask whether a backup is good get the same answer.
+//!
+//! Damaged bytes are also recorded by `topics`, `cat`, `diff`, `replay`, and a rotation that reads the backup. Besides `verify`, they are
+//! cleared by `restore`, `export`, `drill`, `repository check --read-data` and a `copy` between store and repository, if that reads the
+//! whole backup. A lock, an interrupt or a failed node is no fault of the backup. If the record cannot be written, the command only warns.
 
 use std::fmt;
 

@@ -1,4 +1,14 @@
 //! The rules by which a rehearsal finds a backup wrong. Each gets what was read, and returns its findings as text for people.
+//!
+//! | kbo compares | with | and so finds |
+//! |---|---|---|
+//! | the number of records and the last offset of each replica | the index | segments that are lost or changed |
+//! | the record batches of each replica, unless the topic is compacted | the other replicas | a changed record with a valid checksum |
+//! | the oldest segment of each replica | the other replicas, and the topic's retention | segments that went before they expired |
+//! | each broker's first offset and high watermark | the index, and the backup's watermarks | a log that Kafka has truncated or set aside |
+//! | the SHA-256 of the batches that each broker serves | that of the batches in its segments | records that Kafka hides or cannot read |
+//! | the aborted transactions that each broker reports | the abort markers in its segments | a lost `.txnindex` file |
+//! | the committed offsets of each group | the index | lost commits |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,6 +1,9 @@
 //! The order in which a user's branches get their ports. Clients outlive hosts, and several hosts share an address, so no host can keep it.
 //!
 //! The file has the number of the next turn, and then for each turn the time at which it was last drawn, in eight bytes each.
+//!
+//! The order is shared only by the branches of one user with one `/tmp`, and an engine that forwards ports can repeat those of a removed
+//! container. In these cases the old client of another host's branch is noticed only if it connects before the new branch is given out.
 
 use std::fs::{File, TryLockError};
 use std::net::Ipv4Addr;

@@ -1,4 +1,7 @@
 //! Decides whether the cluster is protected, and says so in one sentence.
+//!
+//! It is a concern if the newest good backup of data is old or of a degraded cluster, a newer backup is not good, a copy is damaged, a
+//! schedule is overdue, the last backup, copy or rehearsal has failed, the second repository is empty, or something cannot be read.
 
 use jiff::{SignedDuration, Timestamp};
 use kbo_core::ids::ClusterName;
