@@ -17,6 +17,8 @@
 //! its writer is dead. The same holds while its claim in `.kbo/writing` exists: the writer has not confirmed it yet.
 //! Backups are found by searching, not through an index, so one that was moved by hand between `rotated/` and `pinned/`
 //! is found there.
+//!
+//! A pin that kbo 0.1 wrote has no checksum, so damage to it goes unnoticed until the pin gets a new reason.
 
 mod archive;
 mod archives;

@@ -47,6 +47,10 @@
 //!
 //! Rules 2 and 7 have exceptions, and with two central machines also 1 and 3: docs/limits.md has them, and the rare ones
 //! stand at the heads of kbo-core's modules.
+//!
+//! Three more concern the real machine. After a killed `kbo stop`, only `kbo start` can start a service that systemd has unloaded
+//! meanwhile. A helper container that a killed kbo has created but not started stays until a later command removes it. After a power
+//! cut, a repository's lock from before the reboot is honoured until it is at least 7½ minutes old.
 
 #[cfg(feature = "planted")]
 mod aimed;

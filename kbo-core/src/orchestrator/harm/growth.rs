@@ -1,4 +1,6 @@
 //! Names the topics that have grown since a restore started the companions. One that writes sample records at each start writes them twice.
+//!
+//! The changelog and repartition topics of Kafka Streams are left out, and so are topics whose names begin with `_`.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Carries out the plan's safeguard. Every start of a run and of its undo passes [`Harm::clear_start`].
+//!
+//! A run that starts only some nodes in doubt is preceded by an instant backup. A cold backup of the whole cluster takes its place only if
+//! an instant one is impossible and no copy on the nodes would be safe. Either lacks what is written between it and the stop.
 
 use std::time::Duration;
 

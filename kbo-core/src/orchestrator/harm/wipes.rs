@@ -2,6 +2,13 @@
 //!
 //! Clients delete topics, and retention deletes records. So a missing topic is a wipe only beside something that neither can do: a log
 //! dir that was formatted again, a metadata log that has shrunk, or a partition that has kept its id and begins anew.
+//!
+//! It is also a wipe if the cluster has another id, if a script that kbo could not call harmless leaves no log dir of a node formatted, or
+//! if all controllers were formatted again and no topics were noted to look for.
+//!
+//! The notes are in the journal, so they are compared after an undo and in a recovery too. If Kafka does not answer, an ACL is lacking or
+//! kbo 0.3 wrote the journal, the topics stay uncompared, which is no wipe. A failed run says that the cluster is as it was found only if
+//! it has stopped no node, or has seen every topic and end offset again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
