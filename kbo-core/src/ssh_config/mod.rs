@@ -3,6 +3,10 @@
 //! There are two reasons for a parser of our own. It reports the lines that kbo does not support, which neither `ssh
 //! -G` nor any crate does. And kbo.toml overrides settings but not defaults, which `ssh -G` does not distinguish.
 //! `kbo-transport/tests/ssh_carrier/client_config.rs` compares the results with `ssh -G`. `kbo` reads the files.
+//!
+//! The built-in client follows `HostName`, `Port`, `User`, `IdentityFile`, `CertificateFile`, `IdentitiesOnly`, `IdentityAgent`,
+//! `ProxyJump`, `UserKnownHostsFile`, `HostKeyAlias`, `Include`, and `Match` by host, by user and with `final`. A `ProxyCommand` counts
+//! only if it names a jump host, as `ssh -W %h:%p HOST` does.
 
 mod host_text;
 mod line;

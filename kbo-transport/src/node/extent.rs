@@ -1,4 +1,8 @@
 //! The one rule before a swap, for nodes and companions: kbo replaces what the container mounts, and nothing else.
+//!
+//! An engine can report a whole volume although the container mounts only a subpath, and a swap would then replace the data of other
+//! services. So its answer is checked: against the kernel for a running container, and against the files that Docker shows for a stopped
+//! one. A stopped container of Podman needs Podman's own API, and is refused if a proxy blocks that.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

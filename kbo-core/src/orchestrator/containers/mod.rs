@@ -1,4 +1,8 @@
 //! Runs that create, replace, remove or restart containers, and runs that format log dirs: preparation and steps.
+//!
+//! A new container that fails stays in place, so that its log can be read. A replaced one is kept until Kafka is ready in its successor, on
+//! the same log dirs. A removal is not undone, so one that fails has to be repeated. A rolling restart ends early if a controller that the
+//! quorum needs stops answering.
 
 pub(super) mod format;
 mod recipe;

@@ -1,4 +1,7 @@
 //! The credentials that a node's Kafka has outside its properties: in files that variables name.
+//!
+//! Those are the files of the `KAFKA_SSL_*` variables, and the JAAS file, whose entries `LISTENER.KafkaServer`, `KafkaServer` and
+//! `KafkaClient` are tried. As in Kafka, a setting with the prefix `listener.name.NAME.` wins over the general one.
 
 use zeroize::Zeroizing;
 

@@ -1,4 +1,6 @@
 //! Runs `kafka-storage` of a service's own installation, as its user.
+//!
+//! The script is looked for beside `kafka-server-start`, in `$KAFKA_HOME/bin`, and in the unit's `PATH`.
 
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt, chown};

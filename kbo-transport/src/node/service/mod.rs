@@ -3,6 +3,9 @@
 //!
 //! systemd forgets a stopped unit that nothing refers to, and with it who has started it last and how it has ended. So while kbo has
 //! such a unit stopped, a transient timer refers to it, for an hour at most.
+//!
+//! A start first resets the unit's start limit. If Kafka then exits, the cause is taken from systemd's journal. A stop that ends with
+//! SIGKILL is unclean, even if Kafka has written its marker of a clean shutdown.
 
 mod format;
 mod hindrances;

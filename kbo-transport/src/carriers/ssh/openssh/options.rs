@@ -2,6 +2,9 @@
 //!
 //! ssh passes no option on to the ssh that it starts for a jump host, except the name of its configuration file. So kbo's rules are at the
 //! top of a file that then includes the user's and the system's. The first value of an option counts.
+//!
+//! If kbo.toml sets `known_hosts`, no other file is trusted. ssh may ask nothing, so kbo gets a key's passphrase before it connects, and
+//! hands it over. Among the ciphers that the configuration allows, AES-GCM comes first if the processor has instructions for it.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
