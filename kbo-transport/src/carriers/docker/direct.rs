@@ -4,7 +4,8 @@
 //! Only those who may trace kbo can do that, and the pipes end with kbo, however it ends.
 //!
 //! An agent that cannot open them uses its standard streams. It speaks first, and kbo answers the same way, so nobody waits for a
-//! time limit.
+//! time limit. That slower way is taken with a remote or rootless engine, with Docker Desktop, under Docker's `AppArmor` profile, and if
+//! kbo itself runs in a container.
 
 use std::fs::{self, File};
 use std::io;
