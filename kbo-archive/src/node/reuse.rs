@@ -2,6 +2,14 @@
 //!
 //! A segment is linked if neither Kafka changes the part that is used, and the swap has little to move (`tails`). Any other file is copied.
 //! The hashes are taken afterwards, of what is held. A file that cannot be read is simply not reused: that may be why it is restored.
+//!
+//! Kafka rewrites indexes and the metadata log in place. Its recovery may truncate a segment if the backup is unclean, has damaged batches
+//! or has no index of its topics. A follower may do so if the backup's replicas end in different leader epochs, if one is missing, or if
+//! one lacks more than 1/128 of the segment. None of these files is linked. Nor is a segment whose tail is longer than the rest, or beyond
+//! 256 MiB of tails on one node: moving them would lengthen the downtime.
+//!
+//! A reset does not hash a linked segment again that a restore, reset or backup has sealed as verified. So it misses damage before the last
+//! batch, unless a backup has reported it. A restore always hashes.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -5,6 +5,9 @@
 //! which no Kafka starts. A swap parks the live log dir, exchanges the two, and resumes the other. The gate alone says which state holds, so
 //! after a crash each step can be repeated or reverted.
 //!
+//! An undo has to append the old tails even on a full disk. So the node reserves 1/32 of the linked bytes but at most 256 MiB, or the size
+//! of the tails if that is more.
+//!
 //! ```text
 //! .kbo-tails = for each shared segment: a line of JSON (Tail) | the bytes of its tail
 //! ```

@@ -1,4 +1,7 @@
 //! The holds that restores have made and the restore that is unproven, in a file per cluster.
+//!
+//! The file is `.kbo/restores/CLUSTER.json`. It also names the backups that replaced data with links still need. So while it cannot be
+//! read, no expired backup is deleted, and restores link no segments.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,10 @@
 //! Host names of the original that the copy cannot do without. In its containers they lead to its own nodes.
 //!
 //! kbo does not edit the metadata log. That has the addresses of a dynamic quorum's voters, and those of the brokers.
+//!
+//! The voters find each other under their old names, and then announce their new addresses. In an instant or unclean backup the original's
+//! brokers still lead the partitions, and the clone's would fetch from them. Separate controllers therefore start alone, until they have
+//! fenced those brokers. Combined nodes cannot wait for that, so the brokers' names are redirected too.
 
 use std::collections::BTreeMap;
 

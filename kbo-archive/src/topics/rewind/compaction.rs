@@ -3,6 +3,14 @@
 //! The cleaner removes a record only for one in a closed segment. But a replica copies a compacted log into segments of its own, so the proof
 //! takes every replica that has ever had the tail. The cleaner's checkpoint is no evidence: that is written after the segments are replaced,
 //! and does not move with a replica.
+//!
+//! The log itself decides, whatever `cleanup.policy` is today. A cut is safe if no offset before it is missing. It is also safe if the
+//! records that are cut off or aborted are in the active segment of every replica, that segment lacks no offset, and no replica has left
+//! its broker or log dir since they were written.
+//!
+//! Moves are looked up in the backup's metadata log, which has to reach back to those records, and by default has about a week. A
+//! reassignment, a new disk and another log dir count as moves, but restarts and new leaders do not. If a move to another log dir is in a
+//! record's own leader epoch, the record's timestamp tells which came first.
 
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::topics::PartitionName;

@@ -1,6 +1,13 @@
-//! Decides where a restore cuts off the tail of each partition. docs/rewind.md has the rules.
+//! Decides where a restore cuts off the tail of each partition.
 //!
 //! The decision is made once, from the replica of which all others are made. The nodes get only an offset, so they cannot differ.
+//!
+//! A cut names the first record that is left out. A batch that it divides is rewritten with its own codec. A cut after the last record
+//! leaves the partition whole. One before the first leaves it empty, and its next record gets the offset that the first one had.
+//!
+//! A cut by time looks at the timestamps of records, and not at those of markers, which come from the broker's clock. So a transaction that
+//! commits after that time stays committed, unless a record that is cut off comes before its marker. A transaction that loses its marker
+//! gets one that aborts it. A consumer with `read_uncommitted` still sees its records before the cut.
 
 mod compaction;
 mod scan;

@@ -2,6 +2,9 @@
 //!
 //! Markers do not tell which of them belong together. The coordinator's decisions do: the nth last one that names a partition has made the
 //! producer's nth last commit marker there.
+//!
+//! A transaction stays committed in a partition that is not restored, or in which a record that stays follows its marker. A warning names
+//! these partitions, or says that `__transaction_state` no longer has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

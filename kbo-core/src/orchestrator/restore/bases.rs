@@ -1,5 +1,9 @@
 //! Kafka can truncate a segment that replaced data share with the live ones. Then only the restored backup has those bytes. It is the run's
 //! *base*: the store records it before the first link, and keeps it until no node has anything of the run.
+//!
+//! A truncation before the swap fails the restore, and nothing is replaced. After the swap, an undo or `kbo previous restore` takes the
+//! lost part from the base. A node that undoes the restore on its own cannot reach the base: it keeps both sets of data, and stays down
+//! until `kbo recover`.
 
 use super::Restore;
 use crate::ids::{BackupId, RunId};

@@ -1,4 +1,8 @@
-//! A group coordinator can hang after a start, also after a clean stop (docs/restore-details.md).
+//! A group coordinator can hang after a start that follows a crash, or a clean stop under load.
+//!
+//! Kafka's `CoordinatorRuntime` listens to the high watermark only once it has loaded, and so can miss its last advance. Until the next
+//! write it then serves outdated offsets, or none. So kbo asks each coordinator to delete a group that does not exist. If that hangs, kbo
+//! wakes it with a write: it commits an offset for a group `kbo-wake-N`, and deletes that group again.
 
 use std::time::Duration;
 

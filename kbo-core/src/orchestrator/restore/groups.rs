@@ -1,4 +1,11 @@
 //! Compares the offsets of groups with the backup, and gives those that would expire a new period.
+//!
+//! Kafka deletes a group's offsets `offsets.retention.minutes` after its last use, which may be long ago in a backup. kbo commits the same
+//! offsets again, which drops their leader epochs. A group of the new protocols still has the backup's members, so kbo first waits for
+//! their sessions to end. The offsets that a restore of topics commits get a new period too.
+//!
+//! A classic group expires by the time at which it became empty, whatever is committed later. So kbo joins it for some milliseconds, after
+//! `group.initial.rebalance.delay.ms` but 4 s at most. A consumer with its own assignor that joins just then has to be started again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Restores: their plan, their steps, and what Kafka needs to serve the data.
 //!
 //! Done means served: after a restore, a run compares the cluster with the backup, holds retention, and moves the producer ids.
-//! docs/restore-details.md has the reasons.
+//! Files in the right place are not enough: Kafka can drop a log without an error, delete restored records as expired, or issue a producer
+//! id twice. The modules `proof`, `holds`, `groups`, `producers` and `coordinators` each see to one such danger.
 
 mod bases;
 mod companions;

@@ -1,5 +1,13 @@
 //! Keeps Kafka from issuing a producer id twice. A partition that knows the id takes the new producer's records for repetitions: it
 //! acknowledges them, and drops them.
+//!
+//! A restore takes Kafka's counter back, so kbo moves it past the highest id that the backup, the replaced cluster or an earlier restore
+//! has used. It asks the controller for blocks of ids, or failing that the brokers for single ids. A restore of topics does so only where
+//! it is needed, as after a reformat, and is refused if it cannot.
+//!
+//! A reset with a long way to go, and every whole restore under an authorizer, instead appends a record with the new value to the restored
+//! metadata log, on those controllers whose log is the latest of all nodes. That has no effect if they elect one without the record, and is
+//! not done if a node's log ends with an empty segment or a torn batch. kbo then asks for every block.
 
 use futures_util::future::join_all;
 

@@ -1,4 +1,11 @@
 //! Compares what the brokers serve with the backup.
+//!
+//! A partition has to reach its committed end: its high watermark in the backup, or the offset that all replicas had reached if that is
+//! higher. A group needs only the commits that had reached every replica in sync. Replaced data have no index, so a return to them is
+//! compared with the ends of their log files.
+//!
+//! A proof in a later start undoes nothing. Once clients have used the cluster, a difference is no fault. So it only leaves the restore
+//! unproven if all brokers have been in service since, or if somebody else started them more than 15 minutes ago.
 
 use std::time::Duration;
 

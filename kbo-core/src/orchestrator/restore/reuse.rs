@@ -1,4 +1,8 @@
 //! Has a node compare its files with a backup, so that only the rest is sent.
+//!
+//! A repository has a hash for each chunk, so a node reuses a file up to the first chunk that differs. The store has one hash for each
+//! file, so the node's file has to begin with all of the backup's. A restore that reuses files has not read the whole backup, and clears no
+//! `bytes` fault in the record of its health. A restore of topics reuses nothing, and fetches only their partitions.
 
 use super::{Restore, ServingOptions};
 use crate::ids::{BackupId, NodeName};

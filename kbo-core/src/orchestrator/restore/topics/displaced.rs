@@ -1,5 +1,8 @@
 //! No topic setting locks producers out cleanly. So a restore of topics keeps every log that it or its undo takes away, and removes it
 //! only once it has shown that no acknowledged record goes with it. Whatever needs attention keeps them all.
+//!
+//! After an undo, a broker may truncate its log to match the leader's. So each node first duplicates its replicated partitions, and keeps
+//! the duplicates until the replicas are in sync.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! The groups that read a topic whose tail is cut off. Kafka keeps an offset beyond the end, and once the log has grown past it, the group
 //! skips the records in between without an error.
+//!
+//! So every offset beyond the new end goes back to it, whether it is today's or, with `--groups`, the backup's. The offsets change only
+//! once the restore is final, so an undo leaves them alone. If kbo dies in between, `kbo recover` commits them, or only names them if
+//! consumers have moved on.
 
 use std::collections::BTreeMap;
 

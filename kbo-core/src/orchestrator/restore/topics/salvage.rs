@@ -1,4 +1,7 @@
 //! `kbo previous restore` for single partitions. Their records belong beside today's and not in their place, so they get new topics.
+//!
+//! The nodes keep them in `DIR.partitions-RUN`. Each new partition begins at the first record that today's topic lacks, and its records
+//! keep their offsets. An open transaction in them is aborted, unless its producer's next marker in today's partition is a commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
