@@ -89,7 +89,7 @@ impl Error {
     /// kbo.toml has no `[second]`.
     pub fn no_second() -> Self {
         Self::usage("kbo.toml names no second repository")
-            .hint("write repository and password_file under [second] (docs/second-repository.md), and under [storage] if it has none, then kbo --second repository init")
+            .hint("write repository and password_file under [second] (docs/repository.md), and under [storage] if it has none, then kbo --second repository init")
     }
 
     /// An error in usage or configuration.

@@ -112,6 +112,27 @@ given_certificates() {
   (umask 077 && echo example-password >/etc/kbo/keystore-password)
 }
 
+# In place of `given`: one pod runs in the namespace `shop`. kubectl is the administrator's, and kbo runs as the user `me`, who has no rights yet.
+given_namespace() {
+  unset "${!XDG_@}"
+  export HOME=/home/me
+  mkdir -p ~ && cd && sed 's/"user":{/&"as":"me",/' "$KUBECONFIG" >me.conf
+  kbo() { KUBECONFIG=~/me.conf "$PROGRAM" "$@"; }
+  install_chart AkU3OEVBNTcwNTJENDM2Qg && fill "$broker"
+}
+
+# The namespace is deleted, and installed again with kbo's rights and another cluster id.
+lose_namespace() {
+  kubectl -n shop delete statefulset kafka && kubectl -n shop delete pods --all --now && kubectl delete namespace shop &&
+    install_chart a2JvLWxhYi1vdGhlci1pZA && kbo role --namespace shop | kubectl apply -f - &&
+    kubectl -n shop create rolebinding kbo-users --role kbo --user me
+}
+
+install_chart() {
+  broker=kafka-0.kafka.shop.svc.cluster.local:9092
+  ID=$1 CHART=lone "$CHECKOUT/xtask/lab/kubernetes/cluster.sh" install shop && await_kafka
+}
+
 # NAME PREFIX: writes PREFIX.key, PREFIX.crt and PREFIX.ca.
 certificate() {
   openssl req -x509 -newkey rsa:2048 -nodes -days 3650 -subj '/CN=Example CA' -keyout /tmp/ca.key -out "$2.ca"

@@ -30,7 +30,7 @@ as() {
 }
 has_said() { grep -q "$1" /srv/said || fail "the output lacks: $1"; }
 has_asked_once() { [ "$(wc -l </tmp/asked)" = 1 ] || fail "sudo has not asked exactly once"; }
-# A command of the README's section on development.
+# A command of the README's first screen.
 readme() { sed -n "s/^    \(cargo xtask $1\) *#.*/\1/p" "$checkout/README.md" | grep .; }
 
 case $step in

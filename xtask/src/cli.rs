@@ -99,7 +99,7 @@ impl Cli {
                 (possible, _) => possible?,
             }
         }
-        match self.task {
+        let ended = match self.task {
             Task::Demo(args) => crate::demo::run(&args),
             Task::Test(args) => crate::test::run(&args),
             Task::Long(args) => crate::long::run(&args),
@@ -121,6 +121,13 @@ impl Cli {
             Task::Soak(args) => crate::soak::run(&args),
             Task::Instant(args) => crate::instant::run(&args),
             Task::Bench(args) => crate::bench::run(&args),
+        };
+        match ended {
+            Err(lack) if lack.is::<lab::Lack>() && crate::long::is_recording() => {
+                crate::say(&format!("NOT RUN: {lack:#}"));
+                Ok(ExitCode::from(crate::long::NOT_RUN))
+            }
+            ended => ended,
         }
     }
 }

@@ -22,7 +22,7 @@ pub struct Args {
     seed: u64,
 }
 
-/// Runs the tests, prints their tables, and records the result in docs/reliability.md.
+/// Runs the tests, prints their tables, and records the result in xtask/src/long/results.md.
 ///
 /// # Errors
 /// Fails if cargo cannot be run, or if a test did not write its table.

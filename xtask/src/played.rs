@@ -39,7 +39,7 @@ impl Played {
 const SOURCES: [&str; 6] = [
     ".",
     ":!*/played.json",
-    ":!docs/performance.md",
+    ":!*/results.md",
     ":!docs/images/performance.svg",
     ":!docs/reliability.md",
     ":!docs/supported.md",

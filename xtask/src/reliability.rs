@@ -1,5 +1,5 @@
-//! Results of the long tasks, written into docs/reliability.md, or docs/performance.md if they are figures. Each has its place there,
-//! between `<!-- cargo xtask TASK -->` and `<!-- end -->`.
+//! Writes the tables of the long tasks and the benchmarks into the `results.md` beside them, and two summaries into the manual. Each has
+//! its place between `<!-- cargo xtask TASK -->` and `<!-- end -->`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +9,8 @@ use anyhow::{Context, Result};
 const END: &str = "<!-- end -->";
 
 const RELIABILITY: &str = "docs/reliability.md";
-const PERFORMANCE: &str = "docs/performance.md";
+const RESULTS: &str = "xtask/src/long/results.md";
+const PERFORMANCE: &str = "xtask/src/bench/results.md";
 const SUPPORTED: &str = "docs/supported.md";
 
 fn path(document: &str) -> Result<PathBuf> {
@@ -29,10 +30,18 @@ pub(crate) fn record(task: &str, text: &str) -> Result<()> {
 /// # Errors
 /// As [`record`].
 pub(crate) fn record_rows(task: &str, text: &str) -> Result<()> {
-    change(RELIABILITY, task, |_| text.to_owned())
+    change(RESULTS, task, |_| text.to_owned())
 }
 
-/// The same as [`record`] for figures, in docs/performance.md.
+/// Replaces the summary of the long tier in docs/reliability.md.
+///
+/// # Errors
+/// As [`record`].
+pub(crate) fn record_summary(text: &str) -> Result<()> {
+    change(RELIABILITY, "long", |_| text.to_owned())
+}
+
+/// The same as [`record`] for the figures of a benchmark.
 ///
 /// # Errors
 /// As [`record`].
@@ -136,9 +145,10 @@ mod tests {
             let text = fs::read_to_string(path(document).unwrap()).unwrap();
             replaced(&text, task, str::to_owned).is_some()
         };
-        for task in ["long", "mutants", "faults", "instant", "damage", "fuzz", "soak"] {
-            assert!(has_place(RELIABILITY, task), "{task}");
+        for task in ["mutants", "faults", "instant", "damage", "fuzz", "soak"] {
+            assert!(has_place(RESULTS, task), "{task}");
         }
+        assert!(has_place(RELIABILITY, "long"));
         assert!(has_place(SUPPORTED, "matrix"));
         for task in [
             "bench",

@@ -1,4 +1,4 @@
-//! Kafka's files, read without Kafka. docs/kafka-files.md has the facts behind them.
+//! Kafka's files, read without Kafka. docs/contributing/kafka-files.md has the facts behind them.
 //!
 //! | Module | Reads |
 //! |---|---|

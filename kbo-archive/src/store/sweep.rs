@@ -108,7 +108,7 @@ pub(super) fn drop_empty_dates(dir: &Path) {
 pub(super) const CLAIM_OF_PINNED: &[u8] = b"pinned";
 
 /// Content of all other claims. A manifest beside such a claim has not been confirmed. (The claims of kbo 0.1.0 are
-/// empty, and a manifest counted as soon as it was renamed.)
+/// empty, and a manifest counted as soon as it was renamed.) Stores have this exact text, so its path stays as it is.
 pub(super) const CLAIMED: &[u8] = b"no backup until this file is gone: see docs/ARCHITECTURE.md\n";
 
 /// Returns what is wrong with a claim.

@@ -1,4 +1,4 @@
-//! The repository beside restic, borg, and tar with zstd: the same data, in one run. Prints Markdown for docs/performance.md.
+//! The repository beside restic, borg, and tar with zstd: the same data, in one run. Prints Markdown for xtask/src/bench/results.md.
 //!
 //! `cargo bench -p kbo-cli --bench repository -- [MB_A_BROKER] [NIGHTS] [FOLDER]`
 //!

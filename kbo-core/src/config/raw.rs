@@ -164,7 +164,7 @@ pub struct RawS3 {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RawSsh {
-    /// The SSH client. `openssh` is faster, and follows all of ssh's configuration. Default builtin.
+    /// The SSH client. `openssh` is faster, and reaches and logs in to hosts as `ssh` does. Default builtin.
     pub client: Option<super::SshClient>,
     /// Login name. Default root.
     pub user: Option<String>,

@@ -1,7 +1,7 @@
 //! The plan of a restore of single topics.
 //!
 //! It is a restore like any other, in which the nodes stage and swap partitions instead of whole log dirs. Around the
-//! window, [`TopicTask`]s bring Kafka's metadata in line. docs/kafka-files.md gives the reasons.
+//! window, [`TopicTask`]s bring Kafka's metadata in line. docs/contributing/kafka-files.md gives the reasons.
 
 mod choose;
 #[cfg(test)]

@@ -219,7 +219,10 @@ impl Judge<'_> {
                     "is empty"
                 };
                 let text = format!("{} {what}: a backup would hold nothing of this node", dir.path);
-                let hint = format!("check `{}` in kbo.toml, or restore the node first", dir.dataset);
+                let hint = format!(
+                    "check `{}` in kbo.toml, or follow docs/runbooks/lost-machine.md if the node has lost its disk",
+                    dir.dataset
+                );
                 self.refuse(node, text).advise(hint);
             }
             (Purpose::Restore { .. } | Purpose::Format, Presence::Filled | Presence::Empty) if dir.is_mount_point => {

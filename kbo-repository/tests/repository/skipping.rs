@@ -1,4 +1,4 @@
-//! What a backup does not read again: a test for each rule of docs/kafka-files.md. Each makes a change that only its rule can notice.
+//! What a backup does not read again: a test for each rule of docs/contributing/kafka-files.md. Each makes a change that only its rule can notice.
 
 mod broker;
 mod histories;

@@ -287,6 +287,12 @@ fn config(file: &Path, request: &InstallRequest, home: Option<&Path>) -> Result<
         .hint(format!("put its value into {} and unset it", file.display())));
     }
     let config = load_for(file, home).map_err(|error| {
+        let closed = home.and_then(|home| std::fs::File::open(home.join(".ssh/config")).err());
+        if closed.is_some_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied) {
+            let user = &request.user;
+            return Error::usage(format!("cannot read the configuration as {user} will see it: {error}"))
+                .hint("repeat this command with sudo, or name yourself with --user");
+        }
         Error::usage(format!("the scheduled run cannot read its configuration: {error}"))
             .hint("variables that are set here do not apply to it")
     })?;

@@ -3,7 +3,7 @@
 #   cluster.sh tools           download the programs (conda-forge, Debian 13) into $KUBE_HOME
 #   cluster.sh up              start
 #   cluster.sh import TAG      take an image from Docker
-#   cluster.sh install CHART   install CHART.yml with $IMAGE and the cluster id $ID into a new namespace of that name, on empty volumes
+#   cluster.sh install NAME    install $CHART.yml or NAME.yml with $IMAGE and the cluster id $ID into the new namespace NAME, on empty volumes
 #   cluster.sh login CHART     write state/CHART.conf for kubectl, with the token of the service account `user` there
 #   cluster.sh admin ARGS      kubectl as the cluster's administrator; state/bin/kubectl is the same for any user
 #   cluster.sh net CMD...      run a command in the cluster's network, with its DNS
@@ -103,7 +103,7 @@ E
   done | admin create --validate=false -f -
   admin -n "$2" create serviceaccount user; await admin -n "$2" get serviceaccount default
   OWNER=; [ ! -e "${SELF%/*}/$2.sh" ] || . "${SELF%/*}/$2.sh"
-  sed "s|@IMAGE@|$IMAGE|; s|@ID@|$ID|; s|@OWNER@|$OWNER|" "${SELF%/*}/$2.yml" | admin -n "$2" create -f -;;
+  sed "s|@IMAGE@|$IMAGE|; s|@ID@|$ID|; s|@OWNER@|$OWNER|; s|@NAMESPACE@|$2|" "${SELF%/*}/${CHART:-$2}.yml" | admin -n "$2" create -f -;;
 login) token=$(admin -n "$2" create token user --duration 24h)
   sed 's|"user":{"client-certificate[^}]*}|"user":{"token":"'"$token"'"}|' "$S/admin.conf" > "$S/$2.conf";;
 node) cd "$S"; busybox hostname node; all=$(hierarchies)

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: measures the figures of docs/performance.md on this machine.
+//! `cargo xtask bench`: measures the figures of xtask/src/bench/results.md on this machine.
 //!
 //! Absolute figures vary with the machine and its load. So kbo is compared with the simplest tool that does the same work, on the same
 //! data, one right after the other, and most targets are ratios.
@@ -86,17 +86,17 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Only {
-    /// Measure whole backups, restores and resets after a small change, beside restic and borg; write the tables into docs/performance.md
+    /// Measure whole backups, restores and resets after a small change, beside restic and borg; write the tables into xtask/src/bench/results.md
     Change(change::Args),
-    /// Compare the repository with restic, borg and tar, and write the tables into docs/performance.md
+    /// Compare the repository with restic, borg and tar, and write the tables into xtask/src/bench/results.md
     Repository(repository::Args),
-    /// Compare a bucket with a folder, and uploads with rclone and the AWS command line; write the tables into docs/performance.md
+    /// Compare a bucket with a folder, and uploads with rclone and the AWS command line; write the tables into xtask/src/bench/results.md
     Bucket(repository::BucketArgs),
-    /// Back up and restore brokers with very many files and partitions, and write the table into docs/performance.md
+    /// Back up and restore brokers with very many files and partitions, and write the table into xtask/src/bench/results.md
     Load(load::Args),
 }
 
-/// Runs the benchmarks and prints their tables. Also writes them into docs/performance.md, and as JSON to `target/bench/`.
+/// Runs the benchmarks and prints their tables. Also writes them into xtask/src/bench/results.md, and as JSON to `target/bench/`.
 ///
 /// # Errors
 ///

@@ -74,7 +74,7 @@ pub(super) fn bucket(args: &BucketArgs) -> Result<ExitCode> {
     ended
 }
 
-/// Runs the benchmark, and writes its tables into docs/performance.md.
+/// Runs the benchmark, and writes its tables into xtask/src/bench/results.md.
 fn recorded(task: &str, bench: &mut Command) -> Result<ExitCode> {
     let output = bench
         .stderr(Stdio::inherit())

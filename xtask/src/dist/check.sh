@@ -61,7 +61,7 @@ head -1 /usr/share/zsh/vendor-completions/_kbo | grep -qx '#compdef kbo'
 grep -q '^complete -c kbo' /usr/share/fish/vendor_completions.d/kbo.fish
 
 step "documents, examples and the licence"
-for file in README.md* CHANGELOG.md* copyright docs/tutorial.md* docs/runbooks/lost-disk.md* docs/reference/commands.md* \
+for file in README.md* CHANGELOG.md* copyright docs/tutorial.md* docs/runbooks/lost-machine.md* docs/reference/commands.md* \
     examples/systemd/kbo-backup.service examples/systemd/kbo-backup.timer; do
     now="the document $file"
     ls /usr/share/doc/kbo/$file > /dev/null

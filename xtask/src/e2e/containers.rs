@@ -241,7 +241,7 @@ fn lost(world: &mut World) -> Result<()> {
     data::unchanged(&world.lab, &backup.digest)
 }
 
-/// Follows docs/runbooks/lost-disk.md.
+/// Follows docs/runbooks/lost-machine.md.
 fn refilled(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let broker = world.broker(1);

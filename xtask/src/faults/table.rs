@@ -1,4 +1,4 @@
-//! Results of the cells. They are kept between runs of the matrix, printed as a table, and summed up for docs/reliability.md.
+//! Results of the cells. They are kept between runs of the matrix, printed as a table, and summed up for xtask/src/long/results.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -48,7 +48,7 @@ pub struct Args {
     table: bool,
 }
 
-/// Runs the rounds, and writes the table of all so far into docs/reliability.md.
+/// Runs the rounds, and writes the table of all so far into xtask/src/long/results.md.
 ///
 /// # Errors
 /// Fails if the cluster does not start.

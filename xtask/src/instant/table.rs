@@ -1,4 +1,4 @@
-//! Results of the rounds. They are kept in the repository, and printed as the table for docs/reliability.md.
+//! Results of the rounds. They are kept in the repository, and printed as the table for xtask/src/long/results.md.
 
 use std::collections::BTreeMap;
 use std::fmt;

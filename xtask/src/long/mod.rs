@@ -101,7 +101,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 // kbo has not run, so the check may be repeated.
                 Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),
             }
-            reliability::record_rows("long", &record.table(&all))
+            reliability::record_summary(&record.table(&all))
         });
         played.and(stand.clear())
     })?;

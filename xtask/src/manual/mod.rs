@@ -1,9 +1,10 @@
 //! `cargo xtask manual`: runs the sessions of the manual on a real Kafka, and compares or rewrites their output.
 //!
-//! They run on a throwaway machine, so a page can use port 9092, `/etc/kbo` and `sudo` exactly as its reader would. docs/STYLE.md has the
+//! They run on a throwaway machine, so a page can use port 9092, `/etc/kbo` and `sudo` exactly as its reader would. docs/contributing/STYLE.md has the
 //! syntax of a session, and `xtask/lab/manual.sh` the set-ups.
 
 mod likeness;
+mod namespace;
 mod page;
 mod pictures;
 
@@ -130,11 +131,15 @@ pub(crate) fn play(machine: &Machine, image: &str, names: &[impl AsRef<str>], wr
         "/usr/share/lab/compose.yaml",
         &file("docs/tutorial.md", "compose.yaml")?,
     )?;
-    let (mut failed, mut first) = (vec![], None);
+    let (mut failed, mut first, mut lack) = (vec![], None, None);
     for name in names.iter().map(AsRef::as_ref) {
         let begun = Instant::now();
         match play_page(machine, name, write) {
             Ok(how) => say(&format!("manual: {name} ... {how} ({} s)", begun.elapsed().as_secs())),
+            Err(error) if error.is::<lab::Lack>() => {
+                say(&format!("manual: {name} ... NOT RUN: {error:#}"));
+                lack = Some(error);
+            }
             Err(error) => {
                 say(&format!("manual: {name} ... FAILED: {error:#}"));
                 failed.push(name);
@@ -149,7 +154,7 @@ pub(crate) fn play(machine: &Machine, image: &str, names: &[impl AsRef<str>], wr
         failed.join(", "),
         first.unwrap_or_default()
     );
-    Ok(())
+    lack.map_or(Ok(()), Err)
 }
 
 fn play_page(machine: &Machine, name: &str, write: bool) -> Result<&'static str> {
@@ -157,16 +162,11 @@ fn play_page(machine: &Machine, name: &str, write: bool) -> Result<&'static str>
     let page = Page::parse(&text);
     ensure!(page.has_session(), "it has no session");
     let script = page.script();
-    if script
-        .lines()
-        .any(|line| line.contains("given ") && line.contains(" bucket"))
-    {
-        machine.copy_in(&s3::built(s3::Server::Versitygw)?, "/usr/local/bin/versitygw")?;
-    }
-    machine.write("/usr/share/lab/page.sh", &script)?;
-    // A file, because a pipe would stay open with what a page leaves running.
-    let said = machine.sh("runuser -l me -c 'timeout 1200 bash /usr/share/lab/page.sh' \
-         </dev/null >/tmp/said 2>&1 || true; cat /tmp/said")?;
+    let said = if namespace::is_needed(&script) {
+        namespace::run(&script)?
+    } else {
+        run_on(machine, &script)?
+    };
     let real = page.with_output(&said)?;
     match page.difference(&real) {
         None if !write => return Ok("ok"),
@@ -176,6 +176,19 @@ fn play_page(machine: &Machine, name: &str, write: bool) -> Result<&'static str>
     }
     fs::write(lab::workspace()?.join(name), real.text()).with_context(|| format!("cannot write {name}"))?;
     pictures::draw(name, &real, machine).map(|()| "rewritten")
+}
+
+fn run_on(machine: &Machine, script: &str) -> Result<String> {
+    if script
+        .lines()
+        .any(|line| line.contains("given ") && line.contains(" bucket"))
+    {
+        machine.copy_in(&s3::built(s3::Server::Versitygw)?, "/usr/local/bin/versitygw")?;
+    }
+    machine.write("/usr/share/lab/page.sh", script)?;
+    // A file, because a pipe would stay open with what a page leaves running.
+    machine.sh("runuser -l me -c 'timeout 1200 bash /usr/share/lab/page.sh' \
+         </dev/null >/tmp/said 2>&1 || true; cat /tmp/said")
 }
 
 #[cfg(test)]
@@ -191,10 +204,7 @@ mod tests {
             .map(|(path, _)| path)
             .filter(|path| !names.contains(&format!("docs/{path}")))
             .collect();
-        // The first runs no kbo, and kbo-archive's tests run its commands. The machine of the sessions has no Kubernetes: see `e2e/kubernetes`.
-        assert_eq!(
-            without,
-            ["restore-by-hand.md", "runbooks/lost-namespace.md", "kubernetes.md"]
-        );
+        // It runs no kbo, and the tests of the two stores run its commands.
+        assert_eq!(without, ["restore-by-hand.md"]);
     }
 }

@@ -24,7 +24,7 @@ const COMMANDS: [&str; 6] = [
 pub(super) fn draw(name: &str, page: &Page, machine: &Machine) -> Result<()> {
     if name == TERMINAL.0 {
         fs::write(lab::workspace()?.join(TERMINAL.1), terminal(page)).context("cannot write the picture")?;
-    } else if name == "docs/report.md" {
+    } else if name == "docs/monitoring.md" {
         report(&machine.sh("cat ~me/shop/backups.html")?)?;
     }
     Ok(())

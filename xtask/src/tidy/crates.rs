@@ -139,7 +139,7 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<String>> {
     Ok(findings)
 }
 
-/// Compares the arrows between crates in docs/ARCHITECTURE.md with the manifests. Each arrow is a dependency, and each dependency can be
+/// Compares the arrows between crates in docs/contributing/ARCHITECTURE.md with the manifests. Each arrow is a dependency, and each dependency can be
 /// reached along the arrows.
 pub(super) fn diagram(document: &str, metadata: &Value) -> Vec<String> {
     let packages = || metadata["packages"].as_array().into_iter().flatten();

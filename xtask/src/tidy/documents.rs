@@ -1,4 +1,4 @@
-//! Checks the documents: the list of dependencies, paths of files, and the terms in docs/STYLE.md.
+//! Checks the documents: the list of dependencies, paths of files, and the terms in docs/contributing/STYLE.md.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-const DEPENDENCIES: &str = "docs/dependencies.md";
-const STYLE: &str = "docs/STYLE.md";
+const DEPENDENCIES: &str = "docs/contributing/dependencies.md";
+const STYLE: &str = "docs/contributing/STYLE.md";
 
 /// Documents that are not checked: the changelog describes the past, and the reference is generated.
 const UNCHECKED: [&str; 2] = ["CHANGELOG.md", "docs/reference/"];
@@ -135,8 +135,8 @@ mod tests {
         assert_eq!(
             dependencies(document, &metadata),
             [
-                "docs/dependencies.md does not say why `clap` is used",
-                "docs/dependencies.md lists `toml`, which no crate uses"
+                "docs/contributing/dependencies.md does not say why `clap` is used",
+                "docs/contributing/dependencies.md lists `toml`, which no crate uses"
             ]
         );
     }
@@ -158,7 +158,7 @@ mod tests {
         let text = "fine\nit has had its time\n`had its time`\n";
         assert_eq!(
             terms("n", text, &forbidden(style)),
-            ["n:2: \"had its time\" is a term to avoid, see docs/STYLE.md"]
+            ["n:2: \"had its time\" is a term to avoid, see docs/contributing/STYLE.md"]
         );
     }
 }

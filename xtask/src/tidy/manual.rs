@@ -22,14 +22,10 @@ const TERMS: [&str; 8] = [
 ];
 
 /// Pages that define the terms, are generated, or are for developers.
-const OWN_TERMS: [&str; 6] = [
-    "concepts.md",
-    "SUMMARY.md",
-    "reference/",
-    "ARCHITECTURE.md",
-    "STYLE.md",
-    "dependencies.md",
-];
+const OWN_TERMS: [&str; 4] = ["concepts.md", "SUMMARY.md", "reference/", "contributing/"];
+
+/// Files that may name pages which are gone: what releases have written, the text of a marker in stores, and the tests of these checks.
+const FROZEN: [&str; 3] = ["/testdata/", "kbo-archive/src/store/sweep.rs", "xtask/src/tidy/"];
 
 pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
     let read = |name: &str| fs::read_to_string(root.join(name)).with_context(|| format!("cannot read {name}"));
@@ -48,7 +44,40 @@ pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
             findings.extend(unexplained.map(|term| format!("{name}: the first {term:?} is no link to the glossary")));
         }
     }
+    for name in tracked
+        .iter()
+        .filter(|name| !FROZEN.iter().any(|part| name.contains(part)))
+    {
+        // Some files are not text.
+        findings.extend(mentions(root, name, &read(name).unwrap_or_default()));
+    }
     Ok(findings)
+}
+
+/// Finds pages that a message, an example or a comment names, and that do not exist.
+fn mentions(root: &Path, name: &str, text: &str) -> Vec<String> {
+    let paths = text.match_indices("docs/").filter_map(|(at, _)| {
+        text[at..]
+            .split(|c: char| !c.is_alphanumeric() && !"/._-#".contains(c))
+            .next()
+    });
+    let is_missing = |path: &&str| {
+        let (file, anchor) = path.split_once('#').unwrap_or((path, ""));
+        file.ends_with(".md") && !exists(&root.join(file), anchor)
+    };
+    paths
+        .map(|path| path.trim_end_matches('.'))
+        .filter(is_missing)
+        .map(|path| format!("{name} names {path}, which does not exist"))
+        .collect()
+}
+
+fn exists(path: &Path, anchor: &str) -> bool {
+    if anchor.is_empty() {
+        path.exists()
+    } else {
+        fs::read_to_string(path).is_ok_and(|text| anchors(&text).any(|one| one == anchor))
+    }
 }
 
 fn links(root: &Path, name: &str, text: &str) -> Vec<String> {
@@ -64,9 +93,7 @@ fn links(root: &Path, name: &str, text: &str) -> Vec<String> {
         } else {
             beside(name, file)
         };
-        let has_anchor =
-            || fs::read_to_string(root.join(&path)).is_ok_and(|text| anchors(&text).any(|one| one == anchor));
-        if !root.join(&path).exists() || !anchor.is_empty() && !has_anchor() {
+        if !exists(&root.join(&path), anchor) {
             return Some(format!("{name}: broken link to {target}"));
         }
         (name.starts_with("docs/") && !path.starts_with("docs"))
@@ -138,6 +165,14 @@ mod tests {
             "docs/a.md: ../Cargo.toml is not part of the site",
         ];
         assert_eq!(links(&root, "docs/a.md", text), found);
+    }
+
+    #[test]
+    fn a_hint_that_names_a_missing_page_or_section_is_found() {
+        let text = r#"hint("see docs/concepts.md#lease, docs/concepts.md#no (docs/limits.md) and docs/gone.md.")"#;
+        let found =
+            ["docs/concepts.md#no", "docs/gone.md"].map(|page| format!("a.rs names {page}, which does not exist"));
+        assert_eq!(mentions(&crate::lab::workspace().unwrap(), "a.rs", text), found);
     }
 
     #[test]

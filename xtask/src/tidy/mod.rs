@@ -32,8 +32,8 @@ pub(crate) fn check() -> Result<()> {
     let root = lab::workspace()?;
     let metadata = metadata(&root)?;
     let mut findings = crates::check(&metadata)?;
-    let architecture = std::fs::read_to_string(root.join("docs/ARCHITECTURE.md"));
-    let architecture = architecture.context("cannot read docs/ARCHITECTURE.md")?;
+    let architecture = std::fs::read_to_string(root.join("docs/contributing/ARCHITECTURE.md"));
+    let architecture = architecture.context("cannot read docs/contributing/ARCHITECTURE.md")?;
     findings.extend(crates::diagram(&architecture, &metadata));
     let tracked = tracked(&root)?;
     findings.extend(documents::check(&root, &tracked, &metadata)?);

@@ -1,4 +1,4 @@
-//! Stages and swaps single partitions, for a restore of topics. docs/kafka-files.md says why each file is treated as it is.
+//! Stages and swaps single partitions, for a restore of topics. docs/contributing/kafka-files.md says why each file is treated as it is.
 //!
 //! Each log dir has a folder `partitions` in the run's work folder:
 //!

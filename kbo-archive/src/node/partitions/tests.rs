@@ -1,4 +1,4 @@
-//! Each trap of docs/kafka-files.md, "Single topics", on files. The end-to-end tests show what Kafka makes of them.
+//! Each trap of docs/contributing/kafka-files.md, "Single topics", on files. The end-to-end tests show what Kafka makes of them.
 
 mod rewind;
 

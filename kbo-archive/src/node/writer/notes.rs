@@ -1,4 +1,4 @@
-//! Decides what a backup does not read again. docs/kafka-files.md says why each rule is safe.
+//! Decides what a backup does not read again. docs/contributing/kafka-files.md says why each rule is safe.
 //!
 //! A backup leaves a [`Note`] on each sound segment and closed index, and one [`Round`] for the archive. Notes only save time: whatever
 //! is missing, cannot be parsed or does not fit means that the file is read.

@@ -7,7 +7,7 @@
 //! timestamp grew along the log, at 4,096 points at most. Compacted parts of replicas are not compared, because each broker
 //! compacts on its own.
 //!
-//! docs/kafka-files.md lists what is not a fault: gaps left by compaction, messages older than the record batch format,
+//! docs/contributing/kafka-files.md lists what is not a fault: gaps left by compaction, messages older than the record batch format,
 //! empty files. After an unclean stop, truncated ends are not faults either.
 
 mod essentials;

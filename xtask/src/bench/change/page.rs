@@ -1,4 +1,4 @@
-//! What docs/performance.md shows of the results. It depends on played.json alone, so that a test can hold the page against that file.
+//! What xtask/src/bench/results.md shows of the results. It depends on played.json alone, so that a test can hold the page against that file.
 
 use std::fs;
 
@@ -207,7 +207,7 @@ mod tests {
             tables(&results)
         );
         let hint = "run `cargo xtask bench change --rewrite`";
-        assert!(read("docs/performance.md").contains(&block), "{hint}");
+        assert!(read("xtask/src/bench/results.md").contains(&block), "{hint}");
         assert_eq!(read(CHART), chart::svg(&results), "{hint}");
     }
 }

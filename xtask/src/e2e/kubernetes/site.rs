@@ -84,12 +84,21 @@ impl Site {
             std::fs::read_to_string(lab::workspace()?.join("docs").join(page))?,
             self.chart.name,
         );
-        let mut blocks = text.split("```").filter_map(|part| part.strip_prefix("sh\n"));
+        let mut blocks = text.split("```").filter_map(|part| match part.split_once('\n')? {
+            ("sh", commands) => Some(commands.to_owned()),
+            ("console", session) => Some(
+                session
+                    .split_inclusive('\n')
+                    .filter_map(|line| line.strip_prefix("$ "))
+                    .collect(),
+            ),
+            _ => None,
+        });
         let block = blocks.find(|block| block.contains(words));
         let block = block.with_context(|| format!("{page} has no command with `{words}`"))?;
         Ok(block
             .replace("shop", name)
-            .replace("USER", &format!("system:serviceaccount:{name}:user")))
+            .replace("--user me", &format!("--user system:serviceaccount:{name}:user")))
     }
 
     pub(super) fn client(&mut self, line: &str) -> Result<Value> {

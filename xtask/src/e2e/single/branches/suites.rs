@@ -10,7 +10,7 @@ use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Image, Single};
 use crate::manual;
 
-const PAGE: &str = "docs/branch-tests.md";
+const PAGE: &str = "docs/testing.md";
 const CUSTOMERS: &str = "alice\nbob\ncarol\n";
 
 const IN_PYTHON: &str = "
