@@ -2,6 +2,7 @@
 # kbo with the repository's password and the bucket's key.
 apiVersion: v1
 kind: PersistentVolumeClaim
+# It keeps the journals, so that the next night's backup can undo one that was killed.
 metadata: {name: kbo-journals}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---

@@ -1,4 +1,7 @@
 //! Findings about nodes that are pods.
+//!
+//! After a new installation, only the cluster id must be set to that of the backup. Bitnami's Secret also has the directory id of each
+//! controller (`controller-0-id` and so on), with which it formats an empty claim. A restore does not need those, so they are not checked.
 
 use serde_json::json;
 
