@@ -2,6 +2,9 @@
 //!
 //! Each has a directory in its `state.dir`, whose stores are a cache of changelog topics. Streams trusts them even if they are ahead of
 //! those topics. So a restore swaps the directory for an empty one, which is then undone, kept or removed like any other replaced data.
+//!
+//! Such a directory is recognised by its process file, or by the folders of its tasks. The container's own filesystem and each writable
+//! mount are searched from the top, up to a limit. A restore warns if a search gave up and a changelog topic is left without known state.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File};

@@ -2,7 +2,7 @@
 //!
 //! Each group is finished, with all nodes stopped or ready, before the next one begins. A start uses the groups of the
 //! stop in reverse order, so the brokers that stopped last start first. One of them may be the only replica in sync for
-//! a partition.
+//! a partition. After a failure or Ctrl-C, the current group finishes before the undo begins.
 //!
 //! The last combined nodes of a quorum always stop at the same moment. Before the broker part of a combined node stops,
 //! it asks the quorum for a controlled shutdown, and without a quorum it keeps trying for five minutes

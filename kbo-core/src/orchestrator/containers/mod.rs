@@ -2,7 +2,7 @@
 //!
 //! A new container that fails stays in place, so that its log can be read. A replaced one is kept until Kafka is ready in its successor, on
 //! the same log dirs. A removal is not undone, so one that fails has to be repeated. A rolling restart ends early if a controller that the
-//! quorum needs stops answering.
+//! quorum needs stops answering. If a replaced container cannot be removed at the end, kbo only warns, and leaves it to the user.
 
 pub(super) mod format;
 mod recipe;
