@@ -137,7 +137,7 @@ impl Drafting {
         let mut draft = Draft::new(name, cold, nodes);
         draft.head = vec![
             "kbo.toml, written by `kbo init` from what it found on the nodes.".to_owned(),
-            "`kbo check` tests it; docs/configuration.md describes all keys.".to_owned(),
+            "`kbo check` tests it; docs/configuration.md explains the keys.".to_owned(),
         ];
         draft.id = id.map(|id| Commented::with(id, "as in every meta.properties; kbo checks it"));
         draft.uses_openssh = self.uses_openssh;

@@ -243,7 +243,7 @@ impl Orchestrator {
             .find(|node| !is_chosen(node) && facts.node(&node.name).is_none());
         let hint = match (is_majority, unreached) {
             (true, _) => format!(
-                "format all nodes; or, to let it join the others, put {} first in the start order of kbo.toml, use --standalone, and make it a voter with Kafka's `kafka-metadata-quorum`",
+                "to let it join the others, put {} first in the start order of kbo.toml, use --standalone, and make it a voter with Kafka's `kafka-metadata-quorum`; for an empty cluster, format all nodes",
                 other.name
             ),
             (false, Some(node)) => format!("make {} reachable, and repeat this command: the quorum may be intact", node.name),
