@@ -17,7 +17,7 @@ pub struct Args {
     /// Only these steps
     #[arg(value_parser = STEPS, default_values = STEPS)]
     steps: Vec<String>,
-    /// Then open the lab's shell, in which the machine is the container `stranger`
+    /// At the end, or after a failure, open the lab's shell, in which the machine is the container `stranger`
     #[arg(long)]
     keep: bool,
 }
@@ -50,6 +50,9 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 .args([&format!("/lent{}/xtask/lab/stranger.sh", checkout.display()), step])
                 .args([checkout.as_path(), &rust, cargo_home, &target, &build])
                 .status()?;
+            if args.keep && !status.success() {
+                lab::open_shell()?;
+            }
             ensure!(status.success(), "the stranger's step `{step}` has ended with {status}");
         }
         if args.keep {

@@ -6,7 +6,7 @@ use super::checks::Check;
 
 /// Seconds that the chosen checks may have taken at their last pass. The rest of the two hours is for the starts of clusters, and for
 /// times that a faster machine has recorded.
-pub(super) const BUDGET: u64 = 75 * 60;
+pub(super) const BUDGET: u64 = 80 * 60;
 
 /// A check with its seconds.
 type Timed<'a> = (&'a Check, u64);

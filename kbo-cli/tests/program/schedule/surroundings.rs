@@ -151,11 +151,23 @@ fn who_may_not_read_the_ssh_settings_of_the_schedules_user_is_sent_to_sudo() {
     let installing = Installing::new();
     let (root, home) = (installing.root(), installing.scene.temp.path().join("closed"));
     fs::create_dir_all(root.join("etc")).unwrap();
-    fs::write(root.join("etc/passwd"), format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
-    std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o400).create(&home).unwrap();
-    let kbo = installing.scene.command(&["schedule", "install", "--kind", "data", "--at", "03:00", "--print", "--root"]);
+    fs::write(
+        root.join("etc/passwd"),
+        format!("root:x:0:0::{}:/bin/sh\n", home.display()),
+    )
+    .unwrap();
+    std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o400)
+        .create(&home)
+        .unwrap();
+    let kbo = installing.scene.command(&[
+        "schedule", "install", "--kind", "data", "--at", "03:00", "--print", "--root",
+    ]);
     let mut limited = Command::new("setpriv");
-    limited.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(kbo.get_program()).args(kbo.get_args()).arg(&root);
+    limited
+        .args(["--bounding-set=-all", "--inh-caps=-all"])
+        .arg(kbo.get_program())
+        .args(kbo.get_args())
+        .arg(&root);
     limited.envs(kbo.get_envs().map(|(name, value)| (name, value.unwrap())));
     let said = String::from_utf8(limited.output().unwrap().stderr).unwrap();
     assert!(said.contains("repeat this command with sudo"), "{said}");

@@ -158,7 +158,10 @@ fn unfit(manifest: &Manifest, facts: &Facts) -> Option<Finding> {
         && let Some(id) = ids.find(|id| *id != backup)
     {
         let text = format!("the backup is of the cluster {backup}: its producer ids would collide with those of {id}");
-        return Some(Finding::refusal(text).hint("write its records into this cluster with `kbo replay`, or restore the whole cluster"));
+        return Some(
+            Finding::refusal(text)
+                .hint("write its records into this cluster with `kbo replay`, or restore the whole cluster"),
+        );
     }
     not_serving(facts)
 }
