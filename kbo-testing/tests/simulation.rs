@@ -68,6 +68,16 @@ fn nor_is_it_found_with_services() {
 }
 
 #[test]
+fn a_recovery_that_dies_leaves_what_the_restore_has_replaced() {
+    play_some(Scenario::of_a_topic, [90_255].into_iter());
+}
+
+#[test]
+fn an_undo_stops_a_broker_that_has_come_back_alone_before_its_controllers() {
+    play_some(Scenario::of_pods, [90_243].into_iter());
+}
+
+#[test]
 fn an_undo_does_not_start_what_was_down_when_it_came_to_stop_it() {
     play_some(Scenario::of_a_stack, [3943].into_iter());
     play_some(Scenario::of_a_topic, [978, 10_609].into_iter());

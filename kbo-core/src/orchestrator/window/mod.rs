@@ -336,6 +336,14 @@ impl WindowWatch<'_> {
             }
         });
         let mut stops: BTreeSet<&NodeName> = join_all(named).await.into_iter().flatten().collect();
+        let running = || self.o.cluster.stop_order().filter(|node| looks.is_up(&node.name));
+        if running().any(|node| node.role.is_controller() && stops.contains(&node.name)) {
+            // A broker's agent may have brought it back on its own data, without the journal's knowledge.
+            let brokers = running()
+                .filter(|node| !node.role.is_controller())
+                .map(|node| &node.name);
+            stops.extend(brokers.filter(|name| steps.contains(&Step::start(name))));
+        }
         if planted::is(Mistake::UndoneBehindCompanions) {
             stops.retain(|name| !self.plan.is_unswapped_companion(name));
         }
