@@ -1,4 +1,4 @@
-//! Files past the limits of docs/reference/sizes.md are refused at once, in far less memory than they would take.
+//! Files past the limits of docs/sizes.md are refused at once, in far less memory than they would take.
 
 use std::fs::File;
 use std::process::Command;
