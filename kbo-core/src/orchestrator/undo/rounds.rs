@@ -14,7 +14,7 @@ use super::Undo;
 use super::takeover::Looks;
 use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::inventory::Node;
+use crate::inventory::{Member, Node};
 use crate::journal::Entry;
 use crate::machine::Event;
 use crate::orchestrator::Orchestrator;
@@ -264,6 +264,14 @@ impl Undo<'_> {
         let looks = self.glance_at(swaps.filter_map(Step::node).collect()).await;
         let pending = std::mem::take(&mut course.pending);
         course.pending = self.run.window().stop_what_is_on_trial(pending, &looks).await;
+        // No start waits for the stop of a companion without data, so it comes now. Its state for Streams is still set aside.
+        for name in self.o.cluster.members().rev().map(Member::name) {
+            let stop = Step::stop(name);
+            let is_due = looks.is_up(name) && self.plan.is_unswapped_companion(name) && course.pending.contains(&stop);
+            if is_due && self.try_together(std::slice::from_ref(&stop)).await {
+                course.pending.retain(|step| *step != stop);
+            }
+        }
     }
 
     /// Draws the consequences of a result for the following steps. Returns an error if the undo cannot continue.
