@@ -74,7 +74,12 @@ fn a_recovery_that_dies_leaves_what_the_restore_has_replaced() {
 
 #[test]
 fn an_undo_stops_a_broker_that_has_come_back_alone_before_its_controllers() {
-    play_some(Scenario::of_pods, [90_243].into_iter());
+    play_some(Scenario::of_pods, [90_243, 97_963, 98_867].into_iter());
+}
+
+#[test]
+fn an_undo_stops_a_streams_application_that_its_engine_has_started_before_kafka_starts() {
+    play_some(Scenario::of_streams, [92_477, 97_495].into_iter());
 }
 
 #[test]
