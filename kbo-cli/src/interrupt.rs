@@ -26,6 +26,11 @@ pub(crate) fn leave_to_command() {
     IS_LEFT.store(true, Ordering::SeqCst);
 }
 
+/// Records that the command has ended.
+pub(crate) fn take_back() {
+    IS_LEFT.store(false, Ordering::SeqCst);
+}
+
 /// Records that an interrupt only stops the command.
 pub(crate) fn note_no_undo() {
     HAS_NO_UNDO.store(true, Ordering::Relaxed);
@@ -110,7 +115,7 @@ pub(crate) fn listen(cancel: Cancel) -> std::io::Result<()> {
                 else => return,
             }
             if IS_LEFT.load(Ordering::SeqCst) {
-                return;
+                continue;
             }
             let again = cancel.is_asked();
             cancel.ask();

@@ -21,6 +21,9 @@ pub(crate) use mounted::owner_of_mounted;
 pub const FORMAT: u32 = 2;
 /// Format of a manifest with companions, which kbo 0.2 would take for nodes. It is the newest that this version reads.
 pub const STACK_FORMAT: u32 = 3;
+/// The format of a capture, which exists only as a file.
+#[doc(hidden)]
+pub const CAPTURE_FORMAT: u32 = 4;
 /// Oldest manifest format that this version reads.
 pub const OLDEST_FORMAT: u32 = 1;
 

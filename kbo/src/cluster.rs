@@ -26,7 +26,7 @@ use kbo_core::text::human;
 
 use crate::backup::Restore;
 use crate::backups::local_store::LocalStore;
-use crate::error::Error;
+use crate::error::{Error, unless_interrupted};
 use crate::event::{Event, Watch};
 use crate::plan::Plan;
 use crate::program::Program;
@@ -530,12 +530,7 @@ impl Cluster {
     /// # Errors
     /// Fails if it was interrupted.
     pub async fn unless_interrupted<T>(&self, looking: impl Future<Output = T>) -> Result<T, Error> {
-        tokio::select! {
-            seen = looking => Ok(seen),
-            () = self.cancel().reached(Urgency::Gentle) => {
-                Err(Error::new(Outcome::Interrupted, "interrupted before anything was touched"))
-            }
-        }
+        unless_interrupted(self.cancel(), looking).await
     }
 
     pub(crate) async fn planned(&self, preparing: impl Future<Output = Prepared>) -> Result<Plan, Error> {

@@ -231,6 +231,12 @@ pub(crate) fn nowhere() -> Error {
     ))
 }
 
+/// Whether no kbo.toml is named by the environment, or lies in one of the usual places.
+#[doc(hidden)]
+pub fn is_absent() -> bool {
+    load(None).is_err_and(|error| error.message == nowhere().message)
+}
+
 /// Sections with keys that environment variables can set.
 pub fn sections() -> impl Iterator<Item = &'static str> {
     SECTIONS.into_iter().chain(["restore", "kubernetes"])

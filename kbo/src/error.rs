@@ -4,6 +4,7 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
+use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::StreamError;
 use kbo_core::report::{Outcome, chain};
@@ -165,6 +166,14 @@ pub(crate) trait OrUsage<T> {
 impl<T, E: std::error::Error + Send + Sync + 'static> OrUsage<T> for Result<T, E> {
     fn or_usage(self, what: impl FnOnce() -> String) -> Result<T, Error> {
         self.map_err(|error| Error::usage(format!("{}: {}", what(), chain(&error))).caused_by(error))
+    }
+}
+
+/// Waits for work that changes nothing, or for an interruption.
+pub(crate) async fn unless_interrupted<T>(cancel: &Cancel, work: impl Future<Output = T>) -> Result<T, Error> {
+    tokio::select! {
+        done = work => Ok(done),
+        () = cancel.reached(Urgency::Gentle) => Err(Error::new(Outcome::Interrupted, "interrupted before anything was touched")),
     }
 }
 

@@ -188,6 +188,7 @@ pub mod replay;
 pub mod report;
 mod reset;
 pub mod schedule;
+pub mod seed;
 mod serving;
 mod session;
 pub mod ssh_config;

@@ -15,6 +15,7 @@ pub(crate) mod patch;
 pub(crate) mod pipe;
 pub mod regular;
 pub(crate) mod renames;
+pub(crate) mod section;
 pub mod standard_streams;
 pub(crate) mod tree;
 pub(crate) mod write_behind;

@@ -84,7 +84,11 @@ pub(crate) struct OnDisk {
 impl OnDisk {
     /// Creates an empty list, backed by an unlinked file in `folder`.
     pub(crate) fn new(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join("files.zst");
+        Self::at(folder.join("files.zst"))
+    }
+
+    /// The same in a folder that others use too.
+    pub(crate) fn at(path: PathBuf) -> Result<Self, Error> {
         // Another process may be archiving the same directory: each needs a file of its own.
         let unnamed = || optional(fs::remove_file(&path));
         unnamed().at("remove", &path)?;

@@ -1,8 +1,9 @@
-//! The archives in a backup's folder and their file lists, whatever the manifest's format.
+//! The archives in a backup's folder or exported file, and their file lists, whatever the manifest's format.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Manifest, OLDEST_FORMAT};
@@ -10,42 +11,73 @@ use kbo_core::ports::store::StoreError;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use super::document;
+use super::document::{self, Lists};
 use super::durable::{format, io as failed};
 use super::layout::Layout;
+use crate::disk::section::Section;
 use crate::format::file_list;
 use crate::format::reader::Entries;
 
 /// The archives of one backup.
 pub(super) struct Archives {
-    /// An open folder, since a pin may change its path.
-    folder: File,
+    place: Place,
     /// The file lists of a manifest of format 1. In later formats they are in the archives.
     lists: HashMap<String, Vec<FileRecord>>,
 }
 
+enum Place {
+    /// It is open, since a pin may change its path.
+    Folder(File),
+    /// With the position of each archive.
+    Export(Arc<File>, HashMap<String, u64>),
+}
+
 impl Archives {
-    pub(super) fn open(dir: &Path, manifest: &Manifest) -> Result<Self, StoreError> {
-        let lists = match manifest.format {
-            OLDEST_FORMAT => document::read_lists(dir)?,
+    pub(super) fn of_export(path: &Path) -> Result<(Manifest, Self), StoreError> {
+        let file = Arc::new(crate::disk::regular::open(path).map_err(failed("open", path))?);
+        let size = file.metadata().map_err(failed("read", path))?.len();
+        let found = super::transfer::locate(&file, size).map_err(|error| match error {
+            StoreError::Format { why, .. } => format(path, why),
+            error => error,
+        })?;
+        let lists = match found.manifest.format {
+            OLDEST_FORMAT => serde_json::from_slice::<Lists>(&found.text)
+                .map_err(|error| format(path, error.to_string()))?
+                .by_archive(),
             _ => HashMap::new(),
         };
-        let folder = File::open(dir).map_err(failed("open", dir))?;
-        Ok(Self { folder, lists })
+        let place = Place::Export(file, found.starts);
+        Ok((found.manifest, Self { place, lists }))
+    }
+
+    pub(super) fn open(dir: &Path, manifest: &Manifest) -> Result<Self, StoreError> {
+        let lists = match manifest.format {
+            OLDEST_FORMAT => Lists::read(dir)?.by_archive(),
+            _ => HashMap::new(),
+        };
+        let place = Place::Folder(File::open(dir).map_err(failed("open", dir))?);
+        Ok(Self { place, lists })
     }
 
     /// Opens an archive file, or returns what is wrong with it.
-    pub(super) fn file(&self, archive: &ArchiveRecord) -> Result<File, String> {
+    pub(super) fn file(&self, archive: &ArchiveRecord) -> Result<Section, String> {
+        let folder = match &self.place {
+            Place::Folder(folder) => folder,
+            Place::Export(file, starts) => {
+                let start = starts.get(&archive.name).ok_or("it is missing")?;
+                return Ok(Section::new(Arc::clone(file), *start, archive.size));
+            }
+        };
         // Do not follow a link, and do not block on a pipe.
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        let file = match openat(&self.folder, &archive.name, flags, Mode::empty()) {
+        let file = match openat(folder, &archive.name, flags, Mode::empty()) {
             Ok(file) => File::from(file),
             Err(Errno::LOOP) => return Err("it is a symbolic link".to_owned()),
             Err(Errno::NOENT) => return Err("it is missing".to_owned()),
             Err(error) => return Err(format!("it cannot be read: {error}")),
         };
         match file.metadata() {
-            Ok(meta) if meta.is_file() => Ok(file),
+            Ok(meta) if meta.is_file() => Ok(Section::new(Arc::new(file), 0, meta.len())),
             Ok(_) => Err("it is not a regular file".to_owned()),
             Err(error) => Err(format!("it cannot be read: {error}")),
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
+use kbo_core::manifest::{CAPTURE_FORMAT, FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::text::counted;
 use serde::de::DeserializeOwned;
@@ -74,20 +74,26 @@ pub(super) fn read_whatever_sums_say(dir: &Path, id: &BackupId) -> Result<(Manif
     Ok((document, sha256))
 }
 
-/// The file lists that a manifest of format 1 itself contains, by archive.
-pub(super) fn read_lists(dir: &Path) -> Result<HashMap<String, Vec<FileRecord>>, StoreError> {
-    #[derive(Deserialize)]
-    struct Lists {
-        archives: Vec<List>,
+/// The file lists that a manifest of format 1 itself contains.
+#[derive(Deserialize)]
+pub(super) struct Lists {
+    archives: Vec<List>,
+}
+
+#[derive(Deserialize)]
+struct List {
+    name: String,
+    files: Vec<FileRecord>,
+}
+
+impl Lists {
+    pub(super) fn read(dir: &Path) -> Result<Self, StoreError> {
+        Ok(parse(dir)?.document)
     }
-    #[derive(Deserialize)]
-    struct List {
-        name: String,
-        files: Vec<FileRecord>,
+
+    pub(super) fn by_archive(self) -> HashMap<String, Vec<FileRecord>> {
+        self.archives.into_iter().map(|list| (list.name, list.files)).collect()
     }
-    let Hashed { document, .. } = parse::<Lists>(dir)?;
-    let lists = document.archives.into_iter().map(|list| (list.name, list.files));
-    Ok(lists.collect())
 }
 
 /// The bytes that [`write`] writes for a manifest.
@@ -112,11 +118,23 @@ pub fn parse_manifest(text: &[u8], id: &BackupId) -> Result<Manifest, String> {
     Ok(manifest)
 }
 
+/// The same for the manifest of an exported file, which may also be a capture.
+pub(super) fn parse_exported(text: &[u8], id: &BackupId) -> Result<Manifest, String> {
+    match serde_json::from_slice::<Manifest>(text) {
+        Ok(manifest) if manifest.format == CAPTURE_FORMAT => check_names(&manifest, id).map(|()| manifest),
+        _ => parse_manifest(text, id),
+    }
+}
+
 /// Checks that a manifest is safe to use. It may come from anywhere, and its names become paths.
 pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
     if !is_known(manifest.format) {
         return Err(other_format(manifest.format));
     }
+    check_names(manifest, id)
+}
+
+fn check_names(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
     if &manifest.id != id {
         return Err(format!(
             "this is the manifest of {}, but it is in the folder of {id}",
@@ -189,7 +207,10 @@ fn is_known(format: u32) -> bool {
     (OLDEST_FORMAT..=STACK_FORMAT).contains(&format)
 }
 
-fn other_format(number: u32) -> String {
+pub(super) fn other_format(number: u32) -> String {
+    if number == CAPTURE_FORMAT {
+        return "it is a capture, which has no node's files and enters no store; `kbo replay FILE --topic NAME` writes its records into a cluster".to_owned();
+    }
     format!(
         "the manifest has format {number}, this version of kbo supports formats up to {STACK_FORMAT}: use a newer kbo"
     )

@@ -22,6 +22,8 @@
 
 mod archive;
 mod archives;
+#[doc(hidden)]
+pub mod capture;
 mod control;
 mod deep;
 mod document;
@@ -71,11 +73,11 @@ pub use outgoing::Outgoing;
 pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
-#[doc(hidden)]
-pub use thread::on_thread;
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
 pub use verify::{ArchiveSource, ArchiveSource as Held, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
+#[doc(hidden)]
+pub use {opened::OpenBackup, thread::on_thread};
 
 use durable::{blocking, io};
 use layout::Layout;

@@ -3,19 +3,45 @@
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
+use kbo_core::ports::stream::ByteSource;
 
 use super::archives::Archives;
+use super::read::FileSource;
 use super::read_lock::ReadLock;
 use super::{DirStore, document, read_lock};
 use crate::error::Error;
 use crate::format::seekable::Decoder;
 use crate::topics::{Files, Opened, Watch, pass, pick, read_index};
 
-struct OpenBackup {
+/// A backup in a store, or in an exported file. All methods block.
+pub struct OpenBackup {
     manifest: Manifest,
     archives: Archives,
     /// Protects the backup from removal.
-    _lock: ReadLock,
+    _lock: Option<ReadLock>,
+}
+
+impl OpenBackup {
+    /// Opens an export or a capture where it lies. Its archives are verified as they are read.
+    pub fn of_file(path: &std::path::Path) -> Result<Self, StoreError> {
+        let (manifest, archives) = Archives::of_export(path)?;
+        Ok(Self {
+            manifest,
+            archives,
+            _lock: None,
+        })
+    }
+
+    /// For a verification.
+    pub fn archives(&self) -> &dyn super::ArchiveSource {
+        &self.archives
+    }
+
+    /// The bytes of an archive. Must be called within a tokio runtime.
+    pub fn stream(&self, archive: &ArchiveRecord) -> Result<Box<dyn ByteSource>, Error> {
+        let file = self.archives.file(archive).map_err(|why| damaged(archive, &why))?;
+        Ok(Box::new(FileSource::of(file, archive.name.clone().into())))
+    }
 }
 
 impl DirStore {
@@ -29,7 +55,7 @@ impl DirStore {
         Ok(Box::new(OpenBackup {
             archives: Archives::open(&reading.found.dir, &manifest)?,
             manifest,
-            _lock: reading,
+            _lock: Some(reading),
         }))
     }
 }

@@ -1,6 +1,5 @@
 //! Reads an archive file, one chunk ahead of the consumer.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -12,6 +11,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::durable::io;
 use super::share::Share;
+
+type File = Box<dyn Read + Send>;
 
 const CHUNK: usize = 1024 * 1024;
 
@@ -31,11 +32,11 @@ impl FileSource {
     }
 
     /// As above, for a file that is already open.
-    pub(super) fn of(file: File, path: PathBuf) -> Self {
+    pub(super) fn of(file: impl Read + Send + 'static, path: PathBuf) -> Self {
         let share = Share::new();
         Self {
             path,
-            ahead: Some(read_ahead(file, share.of(CHUNK))),
+            ahead: Some(read_ahead(Box::new(file), share.of(CHUNK))),
             share,
         }
     }

@@ -1,6 +1,7 @@
 //! Arguments of the commands for branches and images.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use kbo::branch::Branching;
@@ -9,9 +10,27 @@ use kbo::branch::Branching;
 pub(crate) struct BranchArgs {
     #[command(flatten)]
     pub(crate) source: BranchSource,
+    /// Start without any topics, in place of a backup
+    #[arg(long, conflicts_with = "backup")]
+    pub(crate) empty: bool,
+    /// Capture the branch into this seed file once the command has succeeded
+    #[arg(long, value_name = "FILE", requires = "command")]
+    pub(crate) save: Option<PathBuf>,
+    /// Replace the file of --save if it exists
+    #[arg(long, requires = "save")]
+    pub(crate) force: bool,
     /// Listen on this network of the engine instead of 127.0.0.1, for clients in containers
     #[arg(long, value_name = "NETWORK")]
     pub(crate) network: Option<String>,
+    /// The name by which clients find the branch; with --network, containers use it, and 127.0.0.1 is served too
+    #[arg(long, value_name = "NAME")]
+    pub(crate) hostname: Option<String>,
+    /// Listen on this port, where the clients of an earlier Kafka can write too [default: a new one; 9092 for a name on a network]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) port: Option<u16>,
+    /// Listen on all interfaces of the engine's machine, without a password
+    #[arg(long)]
+    pub(crate) publish: bool,
     /// Keep the branch and its template until you remove them, also after a command
     #[arg(long)]
     pub(crate) keep: bool,
@@ -25,7 +44,7 @@ pub(crate) struct BranchArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BranchSource {
-    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept
+    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept; or the path of a seed file
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Use this image instead of the brokers' own; a backup of services needs one
@@ -59,6 +78,12 @@ pub(crate) struct BranchesArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BranchesAction {
+    /// Take a branch back to its seed, at the same address; create its clients again afterwards
+    Reset {
+        /// Name or address of the branch
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
     /// Remove branches with all that was written to them
     Remove {
         /// Names or addresses of branches

@@ -1,6 +1,7 @@
 //! Command-line arguments.
 
 mod branch;
+mod capture;
 mod certs;
 mod containers;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use kbo::types::{BackupName, ScheduleName};
 
 use crate::progress::ProgressMode;
 pub(crate) use branch::{BranchArgs, BranchSource, BranchesAction, BranchesArgs, ImageArgs};
+pub(crate) use capture::CaptureArgs;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
 pub(crate) use containers::{CreateArgs, FormatArgs, OrderArgs, PowerArgs, RestartArgs};
 pub(crate) use drill::{DrillArgs, RelayAgentArgs};
@@ -164,6 +166,8 @@ pub(crate) enum Command {
     Branches(BranchesArgs),
     /// Make a container image whose Kafka serves a backup, for people and jobs without kbo
     Image(ImageArgs),
+    /// Read topics and groups of any Kafka as a client, and write them with their offsets into a seed file
+    Capture(CaptureArgs),
     /// Return to the data that a restore replaced, or delete it
     Previous(PreviousArgs),
     /// Give topics their original retention again, which a restore has extended

@@ -9,7 +9,7 @@ use super::Time;
 
 #[derive(Debug, Args)]
 pub(crate) struct TopicsArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topics to show [default: all]
@@ -28,7 +28,7 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CatArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topic to read
@@ -109,7 +109,7 @@ impl DiffArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topic in the backup
@@ -151,12 +151,12 @@ pub(crate) struct ReplayArgs {
     /// Add the records to a topic that is not empty
     #[arg(long)]
     pub(crate) append: bool,
-    /// Folder for offset maps, by which an interrupted replay continues [default: .kbo/replays in the store]
+    /// Folder for offset maps, by which an interrupted replay continues [default: .kbo/replays in the store, or ~/.local/state/kbo/replays for a file]
     #[arg(long, value_name = "DIR")]
     pub(crate) maps: Option<PathBuf>,
 }
 
-fn address(text: &str) -> Result<String, String> {
+pub(super) fn address(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
             Ok(text.to_owned())

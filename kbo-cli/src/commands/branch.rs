@@ -6,17 +6,19 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use kbo::branch::{Branch, Branching, Imaging};
+use kbo::seed::Capture;
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::drill::watcher;
-use super::{Context, Ended, Error, Outcome};
+use super::source::{Reading, Source};
+use super::{Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::{BranchArgs, ImageArgs};
 use crate::{interrupt, output};
 
 /// Standard output gets only the address, or only what the command prints.
-pub(super) async fn run(context: &Context, args: &BranchArgs) -> Ended {
+pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     if context.global.json && !args.command.is_empty() {
         return Err(Error::new(
             Outcome::Usage,
@@ -27,12 +29,25 @@ pub(super) async fn run(context: &Context, args: &BranchArgs) -> Ended {
     let (source, mut how) = (&args.source, Branching::default());
     (how.image, how.network, how.let_expire) = (source.image.clone(), args.network.clone(), source.let_expire);
     (how.keep, how.idle) = (args.keep, Duration::from_secs(args.idle));
-    let branch = context
-        .cluster
-        .branch(&source.backup, &how, watcher(context, &source.backup))
-        .await?;
+    (how.hostname, how.port, how.publish) = (args.hostname.clone(), args.port, args.publish);
+    let mut saving = Capture::of(None::<String>);
+    (saving.force, saving.cancel) = (args.force, context.cancel.clone());
+    args.save.iter().try_for_each(|file| saving.check(file))?;
+    let watch = watcher(&context.progress, &source.backup);
+    let branch = match &context.source {
+        Source::Cluster(opened, backup) => opened.cluster.branch(backup, &how, watch).await?,
+        Source::File(seed) => seed.branch(&how, watch).await?,
+    };
     let info = branch.info();
-    let verdict = format!("branch {} of {} serves {}", info.name, info.backup, info.served);
+    let mut verdict = format!(
+        "branch {} of {} serves {}",
+        info.name,
+        context.name(&info.backup),
+        info.served
+    );
+    if let Some(alias) = &info.alias {
+        verdict += &format!("; containers on {} reach it at {}", alias.network, alias.address());
+    }
     if !context.global.quiet {
         output::error_line(&verdict);
     }
@@ -52,6 +67,20 @@ pub(super) async fn run(context: &Context, args: &BranchArgs) -> Ended {
             // As in a shell.
             if error.kind() == ErrorKind::NotFound { 127 } else { 126 }
         });
+    let mut saved = Ok(());
+    match &args.save {
+        Some(file) if code == 0 => {
+            interrupt::take_back();
+            saving.bootstrap = vec![branch.address().to_owned()];
+            let captured = saving.run(file, watcher(&context.progress, "capture")).await;
+            saved = captured.map(|captured| output::error_line(&super::capture::verdict(&captured)));
+        }
+        Some(file) => output::error_line(&format!(
+            "{} is not written, because the command has failed",
+            file.display()
+        )),
+        None => {}
+    }
     let ended = if args.keep {
         branch
             .detach()
@@ -61,17 +90,17 @@ pub(super) async fn run(context: &Context, args: &BranchArgs) -> Ended {
         branch.remove().await
     };
     output::warnings(ended.err().map(|error| error.message).as_slice());
-    Ok(Answer::silent(Outcome::Done).with_code(code))
+    saved.map(|()| Answer::silent(Outcome::Done).with_code(code))
 }
 
 /// Runs the command and passes signals on to it. Returns its exit code, or 128 and the number of the signal that has ended it.
-async fn conduct(context: &Context, branch: &Branch, program: &OsString, arguments: &[OsString]) -> io::Result<u8> {
+async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arguments: &[OsString]) -> io::Result<u8> {
     let (mut interrupts, mut terminations) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut hangups = (!interrupt::ignores_hangup())
         .then(|| signal(SignalKind::hangup()))
         .transpose()?;
     interrupt::leave_to_command();
-    if context.cluster.cancel().is_asked() {
+    if context.cancel.is_asked() {
         return Ok(Outcome::Interrupted.exit_code());
     }
     let mut command = tokio::process::Command::new(program);
@@ -102,14 +131,20 @@ async fn conduct(context: &Context, branch: &Branch, program: &OsString, argumen
     }
 }
 
-pub(super) async fn image(context: &Context, args: &ImageArgs) -> Ended {
+pub(super) async fn image(context: &Reading<'_>, args: &ImageArgs) -> Ended {
     let (source, mut how) = (&args.source, Imaging::new(&args.tag));
     (how.image, how.let_expire) = (source.image.clone(), source.let_expire);
-    let image = context
-        .cluster
-        .image(&source.backup, &how, watcher(context, &source.backup))
-        .await?;
-    let verdict = format!("image {} of {} serves {}", image.tag, image.id, image.served);
+    let watch = watcher(&context.progress, &source.backup);
+    let image = match &context.source {
+        Source::Cluster(opened, backup) => opened.cluster.image(backup, &how, watch).await?,
+        Source::File(seed) => seed.image(&how, watch).await?,
+    };
+    let verdict = format!(
+        "image {} of {} serves {}",
+        image.tag,
+        context.name(&image.id),
+        image.served
+    );
     let answer = Answer::new(Outcome::Done, &image).lifted().about(Some(&image.id));
     Ok(answer.verdict(verdict).warnings(image.warnings))
 }

@@ -29,6 +29,16 @@ pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
             output::warnings(&warnings);
             Ok(done(&list, summary(&branches, &list))?.warnings(warnings))
         }
+        Some(BranchesAction::Reset { name }) => {
+            let info = branches.reset(name).await?;
+            done(
+                &info,
+                format!(
+                    "branch {} at {} serves {} again; create its clients again",
+                    info.name, info.address, info.served
+                ),
+            )
+        }
         Some(BranchesAction::Remove { all: true, .. }) => {
             let list = branches.remove_all().await?;
             let names = Vec::from_iter(list.branches.iter().map(|branch| &branch.name));
@@ -67,6 +77,10 @@ fn row(branch: &BranchInfo) -> Vec<String> {
         .network
         .as_ref()
         .map(|name| format!(" on {name}"))
+        .or(branch
+            .alias
+            .as_ref()
+            .map(|alias| format!(", {} on {}", alias.address(), alias.network)))
         .unwrap_or_default();
     let state = if branch.state == BranchState::Running {
         "running"

@@ -15,8 +15,9 @@ use serde_json::Value;
 
 use csv::Cells;
 
-use super::topics::{moment, seen};
-use super::{Context, Ended, Error, Outcome};
+use super::source::Reading;
+use super::topics::moment;
+use super::{Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::{CatArgs, Format, Isolation, Time};
 use crate::{output, terminal};
@@ -24,11 +25,11 @@ use crate::{output, terminal};
 /// Bytes of records that fit into the document of `--json`.
 const MOST: usize = 64 << 20;
 
-pub(super) async fn run(context: &Context, args: &CatArgs) -> Ended {
+pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
     if args.raw_cells && args.format != Format::Csv {
         return Err(Error::new(Outcome::Usage, "--raw-cells only applies to CSV").hint("add --format csv"));
     }
-    let seen = seen(context, &args.backup, "cat").await?;
+    let seen = context.contents("cat").await?;
     let (id, topic) = (seen.id.clone(), seen.topic(&args.topic)?);
     if let Some(partition) = args.partition.filter(|number| !topic.partitions.contains_key(number)) {
         let text = format!("topic {} has no partition {partition} in backup {id}", args.topic);

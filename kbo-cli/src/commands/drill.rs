@@ -11,6 +11,7 @@ use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::DrillArgs;
 use crate::paint::Tone;
+use crate::progress::Progress;
 use crate::{interrupt, output, passphrases};
 
 pub(super) async fn run(context: &Context, args: &DrillArgs) -> Ended {
@@ -45,12 +46,15 @@ async fn rehearse(context: &Context, args: &DrillArgs) -> Result<Drilled, Error>
     drill.sample |= args.sample;
     let finding = show::found(context, &args.backup, Wanted::Datasets(&[Dataset::Data]));
     let id = context.cluster.unless_interrupted(finding).await??.id;
-    context.cluster.drill(&id, &drill, watcher(context, id.as_str())).await
+    context
+        .cluster
+        .drill(&id, &drill, watcher(&context.progress, id.as_str()))
+        .await
 }
 
 /// Shows the steps of the work on a backup, until it is dropped.
-pub(super) fn watcher(context: &Context, backup: &str) -> impl Fn(DrillEvent<'_>) + Sync {
-    let (progress, task) = (&context.progress, Mutex::new(None));
+pub(super) fn watcher(progress: &Progress, backup: &str) -> impl Fn(DrillEvent<'_>) + Sync + use<> {
+    let (progress, backup, task) = (progress.clone(), backup.to_owned(), Mutex::new(None));
     move |event: DrillEvent<'_>| {
         let mut task = task.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
@@ -59,7 +63,7 @@ pub(super) fn watcher(context: &Context, backup: &str) -> impl Fn(DrillEvent<'_>
                 *task = None;
                 *task = Some(progress.step(title, bytes));
             }
-            DrillEvent::Read(bytes) => progress.moved(backup, bytes),
+            DrillEvent::Read(bytes) => progress.moved(&backup, bytes),
             DrillEvent::Warning(text) => output::error_spans(&[(Tone::Warning, format!("warning: {text}"))]),
             _ => {}
         }

@@ -6,6 +6,7 @@ mod backup;
 mod branch;
 mod branches;
 mod by_server;
+mod capture;
 mod cat;
 mod certs;
 mod check;
@@ -35,13 +36,14 @@ mod role;
 mod rotate;
 mod schedule;
 mod show;
+mod source;
 mod ssh_setup;
 mod status;
 mod topics;
 mod transfer;
 mod verify;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use kbo::discovery::{Located, is_note, locate_with_data};
 use kbo::hooks::RunHooks;
@@ -113,6 +115,12 @@ fn for_branch(source: &BranchSource) -> Needs {
 
 async fn dispatch(cli: &Cli) -> Ended {
     let global = &cli.global;
+    if let Command::Restore(RestoreArgs {
+        backup: Some(backup), ..
+    }) = &cli.command
+    {
+        source::refuse_file(backup, global).await?;
+    }
     match &cli.command {
         // These commands work without a configuration, or create one.
         Command::Completions(args) => Ok(completions::run(args, global.json)),
@@ -122,14 +130,19 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Role { instant } => role::run(*instant, global).await,
         Command::Init(args) => init::run(args, global).await,
         Command::Branches(args) => branches::run(args, global).await,
+        Command::Capture(args) => capture::run(args, global).await,
 
         Command::List => on(cli, Needs::Store, list::run).await,
         Command::Show { backup, files } => on(cli, Needs::Store, async |c| show::run(c, backup, *files).await).await,
         Command::Verify(args) if args.server => on(cli, Needs::Store, async |c| by_server::run(c, args).await).await,
-        Command::Verify(args) => on(cli, Needs::Store, async |c| verify::run(c, args).await).await,
+        Command::Verify(args) => {
+            source::on(cli, Needs::Store, &args.backup, async |c| verify::run(c, args).await).await
+        }
         Command::Report(args) => on(cli, Needs::Store, async |c| report::run(c, args).await).await,
-        Command::Topics(args) => on(cli, Needs::Store, async |c| topics::run(c, args).await).await,
-        Command::Cat(args) => on(cli, Needs::Store, async |c| cat::run(c, args).await).await,
+        Command::Topics(args) => {
+            source::on(cli, Needs::Store, &args.backup, async |c| topics::run(c, args).await).await
+        }
+        Command::Cat(args) => source::on(cli, Needs::Store, &args.backup, async |c| cat::run(c, args).await).await,
         Command::Diff(args) => {
             let needs = match args.is_live() {
                 true => Needs::Look,
@@ -138,10 +151,25 @@ async fn dispatch(cli: &Cli) -> Ended {
             on(cli, needs, async |c| diff::run(c, args).await).await
         }
         // It opens the nodes of its target itself.
-        Command::Replay(args) => on(cli, Needs::StoreLong, async |c| replay::run(c, args).await).await,
+        Command::Replay(args) => {
+            source::on(cli, Needs::StoreLong, &args.backup, async |c| {
+                replay::run(c, args).await
+            })
+            .await
+        }
         Command::Drill(args) => on(cli, Needs::StoreLong, async |c| drill::run(c, args).await).await,
-        Command::Branch(args) => on(cli, for_branch(&args.source), async |c| branch::run(c, args).await).await,
-        Command::Image(args) => on(cli, for_branch(&args.source), async |c| branch::image(c, args).await).await,
+        Command::Branch(args) => {
+            source::on(cli, for_branch(&args.source), &args.source.backup, async |c| {
+                branch::run(c, args).await
+            })
+            .await
+        }
+        Command::Image(args) => {
+            source::on(cli, for_branch(&args.source), &args.source.backup, async |c| {
+                branch::image(c, args).await
+            })
+            .await
+        }
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
         Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, args).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,
@@ -322,12 +350,7 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
     if let Some(nodes) = cli.command.parallel() {
         config.settings.overlap.nodes = nodes;
     }
-    logging::start(cli.global.verbose, cli.global.quiet, config.log_file.as_deref())?;
-    if !matches!(needs, Needs::Look | Needs::Store) {
-        interrupt::listen(cancel.clone())
-            .map_err(|error| Error::new(Outcome::Usage, format!("cannot install the signal handler: {error}")))?;
-    }
-    let progress = Progress::new(cli.global.progress, cli.global.quiet);
+    let progress = attend(&cli.global, needs, config.log_file.as_deref(), &cancel)?;
     let mut kbo = open::kbo(config, &cli.global, &progress, cancel);
     if let Command::Backup(args) = &cli.command {
         kbo = backup::configured(kbo, args);
@@ -349,6 +372,16 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
         global: cli.global.clone(),
         progress,
     })
+}
+
+/// Sets up the log, Ctrl-C and the display of progress.
+fn attend(global: &Global, needs: Needs, log: Option<&Path>, cancel: &Cancel) -> Result<Progress, Error> {
+    logging::start(global.verbose, global.quiet, log)?;
+    if !matches!(needs, Needs::Look | Needs::Store) {
+        interrupt::listen(cancel.clone())
+            .map_err(|error| Error::new(Outcome::Usage, format!("cannot install the signal handler: {error}")))?;
+    }
+    Ok(Progress::new(global.progress, global.quiet))
 }
 
 /// The lock options of most commands. They accept nodes that are down, since the command may be meant to start them.

@@ -2,18 +2,18 @@
 
 use kbo::replay::{Existing, Reached, Replay, ReplayEvent, Replayed, Target};
 
-use super::topics::seen;
-use super::{Context, Ended, Error};
+use super::source::{Reading, Source};
+use super::{Ended, Error};
 use crate::answer::Answer;
 use crate::args::{ReplayArgs, Time};
 use crate::{interrupt, open, output};
 
-pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
+pub(super) async fn run(context: &Reading<'_>, args: &ReplayArgs) -> Ended {
     interrupt::note_no_undo();
-    let seen = context
-        .cluster
-        .unless_interrupted(seen(context, &args.backup, "replay"))
-        .await??;
+    let seen = match &context.source {
+        Source::Cluster(opened, _) => opened.cluster.unless_interrupted(context.contents("replay")).await??,
+        Source::File(seed) => seed.contents().await?,
+    };
     seen.topic(&args.topic)?;
     let replay = request(args);
     let replicas = replay.check(&seen.picture)?.replicas();
@@ -30,10 +30,15 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
         ReplayEvent::Warning(text) => output::error_line(&format!("warning: {text}")),
         _ => {}
     };
-    let replayed = context
-        .cluster
-        .replay(seen.backup, seen.picture, replay, target, watch)
-        .await?;
+    let replayed = match &context.source {
+        Source::Cluster(opened, _) => {
+            opened
+                .cluster
+                .replay(seen.backup, seen.picture, replay, target, watch)
+                .await?
+        }
+        Source::File(seed) => seed.replay(replay, target, watch).await?,
+    };
     drop(task);
 
     if !context.global.json && (!context.global.quiet || replayed.failure.is_some()) {
@@ -51,7 +56,7 @@ pub(super) async fn run(context: &Context, args: &ReplayArgs) -> Ended {
             .unwrap_or_default();
         let hint = format!(
             "{first}run the same command again with backup {}{}: it writes only what is missing",
-            seen.id,
+            context.name(&seen.id),
             fixed_times(args)
         );
         output::error_line(&format!("hint: {hint}"));
@@ -94,18 +99,29 @@ fn request(args: &ReplayArgs) -> Replay {
     replay
 }
 
-async fn target(context: &Context, args: &ReplayArgs) -> Result<Target, Error> {
-    let cancel = context.cluster.cancel().clone();
+async fn target(context: &Reading<'_>, args: &ReplayArgs) -> Result<Target, Error> {
+    let cancel = context.cancel.clone();
     if !args.bootstrap.is_empty() {
         return Target::at(args.bootstrap.clone(), args.command_config.clone(), cancel).await;
     }
-    let config = match &args.cluster {
+    let config = match (&args.cluster, &context.source) {
         // The variables of this shell are meant for the first cluster.
-        Some(file) => kbo::config::load_for(file, std::env::home_dir().as_deref())?,
-        None => context.config().clone(),
+        (Some(file), _) => kbo::config::load_for(file, std::env::home_dir().as_deref())?,
+        (None, Source::Cluster(opened, _)) => opened.config().clone(),
+        (None, Source::File(_)) => {
+            let located = kbo::discovery::locate(&context.global.choice()).await;
+            let located =
+                located.map_err(|error| error.hint("name the cluster that gets the records with --bootstrap"))?;
+            let ambiguity = if context.global.choices() == 0 {
+                located.ambiguity(context.global.config.is_some()).await
+            } else {
+                None
+            };
+            ambiguity.or(located.absent).map_or(Ok(located.config), Err)?
+        }
     };
     Target::of(
-        &open::kbo(config, &context.global, &context.progress, cancel)
+        &open::kbo(config, context.global, &context.progress, cancel)
             .open()
             .await?,
     )

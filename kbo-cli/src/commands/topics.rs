@@ -10,6 +10,7 @@ use kbo::types::{Codec, Dataset, Partition, Topic, is_internal};
 use serde::Serialize;
 
 use super::show::{self, or_dash, table};
+use super::source::Reading;
 use super::{Context, Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::TopicsArgs;
@@ -87,8 +88,8 @@ struct TopicsOutput<'a> {
     groups: Option<Vec<GroupRow<'a>>>,
 }
 
-pub(super) async fn run(context: &Context, args: &TopicsArgs) -> Ended {
-    let mut seen = seen(context, &args.backup, "topics").await?;
+pub(super) async fn run(context: &Reading<'_>, args: &TopicsArgs) -> Ended {
+    let mut seen = context.contents("topics").await?;
     for name in &args.topics {
         seen.topic(name)?;
     }

@@ -2,19 +2,26 @@
 
 use kbo::Wanted;
 use kbo::backups::{Part, VerifyMode};
-use kbo::text::{agreeing, counted, some_of};
+use kbo::seed::Seed;
+use kbo::text::{agreeing, counted, one_line, some_of};
 use serde_json::json;
 
+use super::source::{Reading, Source};
 use super::{Context, Ended, Outcome, show};
 use crate::answer::Answer;
 use crate::args::VerifyArgs;
+use crate::output;
 
-pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Ended {
+pub(super) async fn run(reading: &Reading<'_>, args: &VerifyArgs) -> Ended {
     let (mode, how) = match args.part {
         _ if args.quick => (VerifyMode::Quick, "all there, and not read"),
         Some(part) => (VerifyMode::Bytes(part), "every byte of this part verified"),
         None if args.deep => (VerifyMode::Deep, "every file verified"),
         None => (VerifyMode::Bytes(Part::WHOLE), "every file verified"),
+    };
+    let context = match &reading.source {
+        Source::Cluster(context, _) => *context,
+        Source::File(seed) => return file(reading, seed, mode, how).await,
     };
     if args.all {
         return all(context, mode, how).await;
@@ -37,6 +44,27 @@ pub(super) async fn run(context: &Context, args: &VerifyArgs) -> Ended {
     };
     let answer = Answer::new(outcome(report.is_ok() && newer == 0), &json!({ "backups": [report] }));
     Ok(answer.about(Some(id)).warnings(warnings).verdict(verdict))
+}
+
+async fn file(reading: &Reading<'_>, seed: &Seed, mode: VerifyMode, how: &str) -> Ended {
+    let _task = reading.progress.task(format!("verifying {seed}"), 0);
+    let report = seed.verify(mode).await?;
+    for finding in report
+        .archives
+        .iter()
+        .flat_map(|archive| archive.named_findings())
+        .chain(report.findings.clone())
+    {
+        output::error_line(&one_line(&format!("{seed}: {finding}")));
+    }
+    let verdict = if report.is_ok() {
+        format!("{seed} is intact: {}, {how}", counted(report.archives.len(), "archive"))
+    } else {
+        format!("DAMAGED: {seed}")
+    };
+    Ok(Answer::new(outcome(report.is_ok()), &json!({ "backups": [report] }))
+        .about(Some(seed.id()))
+        .verdict(verdict))
 }
 
 async fn all(context: &Context, mode: VerifyMode, how: &str) -> Ended {

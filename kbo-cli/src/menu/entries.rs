@@ -183,6 +183,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Restore, "Branch", "start a private Kafka that serves a backup", &["branch"], &[ANY], Consent::Question),
     entry(Group::Restore, "Branches", "those that run, and when they expire", &["branches"], &[], Consent::Free),
     entry(Group::Restore, "Image", "a container image that serves a backup", &["image"], &[ANY, option("Name of the image", "--tag", "", false)], Consent::Question),
+    entry(Group::Restore, "Capture", "topics of any Kafka, as a seed file", &["capture"],
+        &[option("Broker", "--bootstrap", "localhost:9092", false), file("File to write", "seed.tar")], Consent::Free),
     entry(Group::Containers, "Status", "every node, and the last backup", &["status"], &[], Consent::Free),
     entry(Group::Containers, "Start", "in start order, each ready before the next", &["start"], &[Ask::Members], Consent::Plan),
     entry(Group::Containers, "Stop", "in stop order", &["stop"], &[Ask::Members], Consent::Plan),

@@ -50,8 +50,7 @@ pub(super) fn warnings(template: &Template) -> Vec<String> {
 fn connectors(template: &Template, topic: &str) -> Option<Vec<String>> {
     let (partition, mut is_connects, mut names) = (PartitionName::new(topic, 0), false, BTreeSet::new());
     template.read_head(&partition, GLANCE, &mut |record| {
-        let key = record.key.unwrap_or_default();
-        is_connects |= CONNECT_KEYS.split(' ').any(|start| key.starts_with(start.as_bytes()));
+        is_connects |= record.key.is_some_and(is_key_of_connect);
     });
     if !is_connects {
         return None;
@@ -73,7 +72,11 @@ fn connectors(template: &Template, topic: &str) -> Option<Vec<String>> {
     Some(Vec::from_iter(names))
 }
 
-fn is_named_for_connect(topic: &str) -> bool {
+pub fn is_key_of_connect(key: &[u8]) -> bool {
+    CONNECT_KEYS.split(' ').any(|start| key.starts_with(start.as_bytes()))
+}
+
+pub fn is_named_for_connect(topic: &str) -> bool {
     let words = || topic.split(['-', '_', '.']);
     words().any(|word| word == "connect") && words().any(|word| word.starts_with("config"))
 }

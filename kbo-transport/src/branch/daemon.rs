@@ -5,11 +5,12 @@ use std::io::{self, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
-use std::sync::{Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::gate::Gate;
@@ -18,7 +19,7 @@ use super::ports::Ports;
 use super::registry::{Registry, Unpacked};
 use super::server::Server;
 use super::session::Session;
-use super::{GUEST, PRIVATE, ROOT, SOCKET, Wish, forwarder, lock};
+use super::{Entrance, GUEST, PRIVATE, ROOT, SOCKET, Wish, door, forwarder, lock};
 use crate::drill::holder::room;
 use crate::drill::line::{Holder, frames};
 
@@ -37,12 +38,19 @@ pub async fn serve() -> io::Result<()> {
             _ = terminated.recv() => Ok(()),
         };
     }
+    if let Ok(door) = std::env::var(door::VARIABLE) {
+        return tokio::select! {
+            ended = door::serve(&door) => ended,
+            _ = terminated.recv() => Ok(()),
+        };
+    }
     // `docker restart` leaves the volume, and nothing that is known of its files. The mount point itself stays.
     let _ = std::fs::remove_dir_all(ROOT);
     DirBuilder::new().mode(0o700).create(PRIVATE)?;
     let listener = UnixListener::bind(SOCKET)?;
     let host: &Daemon = Box::leak(Box::new(Daemon {
         java: Java::find(),
+        runtime: Handle::current(),
         registry: Mutex::new(Registry::new()),
         ports: Mutex::default(),
         awaited: Mutex::default(),
@@ -78,6 +86,7 @@ fn has_route() -> bool {
 /// What all lines share.
 pub(super) struct Daemon {
     java: Result<Java, NodeError>,
+    runtime: Handle,
     pub(super) registry: Mutex<Registry>,
     pub(super) ports: Mutex<Ports>,
     /// Where the lifeline of the forwarder is expected that a line is starting. Other lines start none meanwhile.
@@ -111,13 +120,42 @@ impl Daemon {
     }
 
     /// Starts a Kafka if there is room for it. `None` if there is no port for it now.
-    pub(super) fn start(&self, backup: &Unpacked, wish: &Wish) -> Result<Option<Server>, NodeError> {
+    pub(super) fn start(
+        &self,
+        backup: &Unpacked,
+        wish: &Wish,
+        entrance: &Entrance,
+    ) -> Result<Option<Server>, NodeError> {
+        self.gates(wish, entrance)?
+            .map(|gates| self.start_behind(gates, backup, wish))
+            .transpose()
+    }
+
+    pub(super) fn start_behind(&self, gates: Arc<[Gate]>, backup: &Unpacked, wish: &Wish) -> Result<Server, NodeError> {
         let java = self.java()?;
         self.with_room(backup.template.sizes().1, backup.settings.metadata.partitions())?
             .starting += 1;
-        let port = lock(&self.ports).take(Instant::now());
-        let server = port.map(|port| Server::start(java, backup, wish, Gate::new(port)));
+        let server = Server::start(java, backup, wish, gates);
         lock(&self.registry).starting -= 1;
-        server.transpose()
+        server
+    }
+
+    fn gates(&self, wish: &Wish, entrance: &Entrance) -> Result<Option<Arc<[Gate]>>, NodeError> {
+        let (_runtime, mut ports, hostname) = (self.runtime.enter(), lock(&self.ports), wish.hostname.as_deref());
+        let first = match wish.port {
+            None => ports.take(Instant::now()).map(|port| Gate::new(port, hostname)),
+            Some(port) if entrance.forwarded.is_empty() => {
+                ports.vacate((entrance.address, port).into());
+                Some(Gate::fixed((entrance.address, port).into(), hostname)?)
+            }
+            Some(port) => Some(Gate::behind_door(hostname.unwrap_or("127.0.0.1"), port, None)?),
+        };
+        let second = wish
+            .alias
+            .iter()
+            .map(|alias| Gate::behind_door(&alias.hostname, alias.port, Some(alias.clone())));
+        first
+            .map(|first| std::iter::once(Ok(first)).chain(second).collect())
+            .transpose()
     }
 }

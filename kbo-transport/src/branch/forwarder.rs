@@ -26,7 +26,7 @@ pub(super) const ROUTE: &str = "KBO_FORWARD";
 /// The label of a forwarder. Its value is the id of its host.
 pub(super) const LABEL: &str = "kbo.forwards";
 /// Time for a forwarder that runs to reach its host.
-const ARRIVAL: Duration = Duration::from_secs(20);
+pub(super) const ARRIVAL: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The ports of a host to which a forwarder connects.
@@ -42,6 +42,7 @@ impl Hosts {
         &self,
         host: &ContainerInspectResponse,
         route: Route,
+        interface: Ipv4Addr,
         program: &Path,
     ) -> Result<Vec<Offer>, NodeError> {
         let [id, name, image] = [&host.id, &host.name, &host.image].map(|text| text.as_deref().unwrap_or_default());
@@ -51,7 +52,7 @@ impl Hosts {
         body["Env"] = json!([format!("{ROUTE}={}", json!([address, route]))]);
         body["HostConfig"]["NetworkMode"] = json!("bridge");
         body["HostConfig"]["CapDrop"] = json!(["NET_RAW"]);
-        network::publish(&mut body, route.ports.clone());
+        network::publish(&mut body, route.ports.clone(), interface);
         self.engine.run_detached(&name, body, program, "branch-agent").await?;
         let found = self.engine.inspect(&name).await?;
         let ports = found.and_then(|found| network::published(&found, route.ports));

@@ -2,7 +2,7 @@
 //! not proven yet or is removed.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::Builder;
@@ -10,66 +10,123 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
 
-use super::ports::Port;
+use super::door::{Alias, Passage, taken};
+use super::ports::{Offer, Port};
 use super::{cannot, lock};
 
 /// A port. It closes when this is dropped.
 pub(super) struct Gate {
     port: Port,
+    /// What clients are told.
+    address: String,
+    /// Whether clients know the address beforehand.
+    is_fixed: bool,
+    pub(super) passage: Option<Passage>,
     traffic: Arc<Traffic>,
 }
 
 struct Traffic {
+    /// `None` before the gate opens.
+    target: Mutex<Option<Arc<Target>>>,
     is_closed: AtomicBool,
     /// The number of connections, and when the last one ended.
     clients: Mutex<(usize, Instant)>,
 }
 
+/// Where a gate leads.
+struct Target {
+    kafka: SocketAddr,
+    before_answer: Box<dyn Fn() + Send + Sync>,
+    is_replaced: AtomicBool,
+}
+
 impl Gate {
     /// Nobody gets through before [`Self::open`].
-    pub(super) fn new(port: Port) -> Self {
+    pub(super) fn new(port: Port, hostname: Option<&str>) -> Self {
         let traffic = Traffic {
+            target: Mutex::default(),
             is_closed: AtomicBool::new(false),
             clients: Mutex::new((0, Instant::now())),
         };
+        let own = port.offer.address;
+        let address = hostname.map_or_else(|| own.to_string(), |name| format!("{name}:{}", own.port()));
         Self {
             port,
+            address,
+            is_fixed: false,
+            passage: None,
             traffic: Arc::new(traffic),
         }
     }
 
-    /// What clients are told.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.port.offer.address
+    /// One at an address that the user has chosen.
+    pub(super) fn fixed(address: SocketAddr, hostname: Option<&str>) -> Result<Self, NodeError> {
+        let port = Port::bind(
+            Offer {
+                address,
+                inner: None,
+                is_used: false,
+            },
+            Instant::now(),
+        );
+        let mut gate = Self::new(port.ok_or_else(|| taken(address.port()))?, hostname);
+        gate.is_fixed = true;
+        Ok(gate)
     }
 
-    /// Connects clients with `kafka`. `before_answer` runs whenever bytes from Kafka are about to be passed on.
-    /// Returns `false` and stays shut if somebody has knocked: nobody was told the address yet, so that is the client of something else.
+    /// The same if a door is to have that address.
+    pub(super) fn behind_door(hostname: &str, port: u16, alias: Option<Alias>) -> Result<Self, NodeError> {
+        // On 127.0.0.1 it might get a port that the client of a removed branch still tries.
+        let mut gate = Self::fixed((Ipv4Addr::new(127, 0, 0, 2), 0).into(), None)?;
+        let passage = gate
+            .port
+            .listener
+            .local_addr()
+            .and_then(|own| Passage::to(own, port, alias));
+        (gate.address, gate.passage) = (
+            format!("{hostname}:{port}"),
+            Some(passage.map_err(cannot("open a socket"))?),
+        );
+        Ok(gate)
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Connects clients with `kafka`, and cuts them off from the Kafka before it. `before_answer` runs whenever bytes from Kafka are about
+    /// to be passed on. Returns `false` and stays shut if somebody has knocked who cannot know the address: that is the client of
+    /// something else.
     pub(super) fn open(
         &self,
         kafka: SocketAddr,
         before_answer: impl Fn() + Send + Sync + 'static,
     ) -> Result<bool, NodeError> {
-        if self.port.turn_away() {
+        let target = Arc::new(Target {
+            kafka,
+            before_answer: Box::new(before_answer),
+            is_replaced: AtomicBool::new(false),
+        });
+        if let Some(earlier) = lock(&self.traffic.target).replace(target) {
+            earlier.is_replaced.store(true, Ordering::SeqCst);
+            return Ok(true);
+        }
+        if !self.is_fixed && self.port.turn_away() {
             return Ok(false);
         }
         self.port
             .listener
             .set_nonblocking(false)
             .map_err(cannot("open a port"))?;
-        let (listener, traffic, before_answer) = (
-            Arc::clone(&self.port.listener),
-            Arc::clone(&self.traffic),
-            Arc::new(before_answer),
-        );
+        let (listener, traffic) = (Arc::clone(&self.port.listener), Arc::clone(&self.traffic));
         let accept = move || {
             while !traffic.is_closed.load(Ordering::SeqCst) {
                 let Ok((client, _)) = listener.accept() else {
                     std::thread::sleep(Duration::from_millis(10));
                     continue;
                 };
-                let (traffic, before_answer) = (Arc::clone(&traffic), Arc::clone(&before_answer));
-                let _ = Builder::new().spawn(move || traffic.carry(&client, kafka, &*before_answer));
+                let (target, traffic) = (lock(&traffic.target).clone(), Arc::clone(&traffic));
+                let _ = Builder::new().spawn(move || target.map(|target| traffic.carry(&client, &target)));
             }
         };
         Builder::new()
@@ -88,6 +145,7 @@ impl Gate {
 
     pub(super) fn close(&self) {
         self.traffic.is_closed.store(true, Ordering::SeqCst);
+        self.passage.iter().for_each(Passage::close);
         // This also wakes the thread that waits for clients.
         let _ = rustix::net::shutdown(&self.port.listener, rustix::net::Shutdown::Both);
     }
@@ -100,18 +158,18 @@ impl Drop for Gate {
 }
 
 impl Traffic {
-    fn carry(&self, client: &TcpStream, kafka: SocketAddr, before_answer: &(dyn Fn() + Sync)) -> io::Result<()> {
-        let kafka = TcpStream::connect(kafka)?;
+    fn carry(&self, client: &TcpStream, target: &Target) -> io::Result<()> {
+        let kafka = TcpStream::connect(target.kafka)?;
         client.set_nodelay(true).and(kafka.set_nodelay(true))?;
         lock(&self.clients).0 += 1;
         std::thread::scope(|scope| {
             let requests = Builder::new().spawn_scoped(scope, || {
-                self.pass(client, &kafka, &|| ());
+                self.pass(target, client, &kafka, &|| ());
                 // Kafka still reads what a producer with `acks=0` has sent before it left.
                 kafka.shutdown(Shutdown::Write)
             });
             if requests.is_ok() {
-                self.pass(&kafka, client, before_answer);
+                self.pass(target, &kafka, client, &*target.before_answer);
             }
             let _ = (client.shutdown(Shutdown::Both), kafka.shutdown(Shutdown::Both));
         });
@@ -120,11 +178,14 @@ impl Traffic {
         Ok(())
     }
 
-    fn pass(&self, mut from: &TcpStream, mut to: &TcpStream, before: &dyn Fn()) {
+    fn pass(&self, target: &Target, mut from: &TcpStream, mut to: &TcpStream, before: &dyn Fn()) {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             before();
-            if self.is_closed.load(Ordering::SeqCst) || to.write_all(&buffer[..count]).is_err() {
+            if self.is_closed.load(Ordering::SeqCst)
+                || target.is_replaced.load(Ordering::SeqCst)
+                || to.write_all(&buffer[..count]).is_err()
+            {
                 return;
             }
         }
@@ -134,7 +195,7 @@ impl Traffic {
 #[test]
 fn a_gate_stays_shut_if_somebody_has_knocked_while_its_kafka_started() {
     let server = super::server::Server::without_kafka();
-    let (gate, kafka) = (&server.gate, std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let (gate, kafka) = (&server.gates[0], std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let mut client = TcpStream::connect(gate.address()).unwrap();
     let mut arrival = [rustix::event::PollFd::new(
         &gate.port.listener,

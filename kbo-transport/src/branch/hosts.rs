@@ -1,6 +1,7 @@
 //! The hosts of an engine, as the central machine sees them.
 
 use std::io::Read;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use super::door::Door;
 use super::owner::LABEL;
 use super::ports::QUIET;
 use super::{BranchInfo, Demand, Entrance, Network, Order, Owner, ROOT, SOCKET, Wish, rota};
@@ -40,6 +42,7 @@ pub struct Hosts {
 pub struct Host {
     pub line: Line,
     entrance: Entrance,
+    interface: Ipv4Addr,
     container: Box<ContainerInspectResponse>,
     program: PathBuf,
 }
@@ -50,6 +53,13 @@ impl Hosts {
             engine: Throwaway::connect(address).await?,
             address: address.to_owned(),
         })
+    }
+
+    /// The name of the engine's machine, unless that is this one.
+    pub fn machine(&self) -> Option<&str> {
+        kbo_core::config::clear_tcp(&self.address, false).err()?;
+        let authority = self.address.split('/').nth(2)?;
+        Some(authority.rsplit_once(':').map_or(authority, |(name, _)| name))
     }
 
     /// Pulls an image unless the engine has it, and returns its id: a tag may move while a host runs.
@@ -91,6 +101,7 @@ impl Hosts {
                         return Ok(Host {
                             line,
                             entrance: network.entrance(&found)?,
+                            interface: network.interface(),
                             container: Box::new(found),
                             program: program.to_owned(),
                         });
@@ -190,9 +201,8 @@ pub(super) fn is_running(container: &ContainerInspectResponse) -> bool {
 impl Host {
     /// Takes the template of a backup, and returns whether it exists. If not, the caller checks, unpacks and seals it.
     pub async fn claim(&mut self, manifest: &Manifest) -> Result<bool, NodeError> {
-        // Two stores can have different backups under one id.
-        let sums = manifest.archives.iter().flat_map(|archive| archive.sha256.0);
-        let sum = hex::encode(Sha256::digest(Vec::from_iter(sums)));
+        // Two stores or files can have different backups under one id. The manifest has the hashes of all archives.
+        let sum = hex::encode(Sha256::digest(json!(manifest).to_string()));
         self.ask(Order::Claim(format!("{} {sum}", manifest.id))).await
     }
 
@@ -216,23 +226,49 @@ impl Host {
         self.ask(Order::Seal(Box::new((manifest, blueprint)))).await
     }
 
-    /// Starts a branch. One on the loopback interface has answered this process when the call returns.
+    /// Starts a branch. One that is meant for this machine has answered this process when the call returns.
     pub async fn start(&mut self, hosts: &Hosts, wish: Wish) -> Result<BranchInfo, NodeError> {
         let keep = wish.keep;
         let info = Box::pin(self.start_on_a_port(hosts, wish)).await?;
-        if let Some(address) = info.address.parse().ok().filter(|_| info.network.is_none()) {
-            let asked =
-                tokio::task::spawn_blocking(move || Plain::at(address).greet().map_err(|error| error.why)).await;
-            if let Err(why) = asked.unwrap_or_else(|error| Err(error.to_string())) {
-                self.ask::<bool>(Order::Release).await?;
-                let text =
-                    format!("the branch has started, but its port {address} does not lead to it from here: {why}");
-                return Err(NodeError::new(NodeErrorKind::Unreachable, text)
-                    .hint("if the engine is on another machine, run the clients in containers, and name their network with --network"));
-            }
+        if let Err(error) = Box::pin(self.make_reachable(hosts, &info)).await {
+            self.ask::<bool>(Order::Release).await?;
+            return Err(error);
         }
         // Only now, so that no branch stays for ever whose start was interrupted.
         if keep { self.ask(Order::Detach).await } else { Ok(info) }
+    }
+
+    async fn make_reachable(&mut self, hosts: &Hosts, info: &BranchInfo) -> Result<(), NodeError> {
+        for door in self.ask::<Vec<Door>>(Order::Doors).await? {
+            hosts
+                .open_door(&self.container, &door, self.interface, &self.program)
+                .await?;
+        }
+        self.ask::<()>(Order::AwaitDoors).await?;
+        if info.network.is_some() || self.interface.is_loopback() && hosts.machine().is_some() {
+            return Ok(());
+        }
+        // A name for the clients need not resolve here.
+        let port = info.address.rsplit(':').next().unwrap_or_default();
+        let address = format!("{}:{port}", hosts.machine().unwrap_or("127.0.0.1"));
+        let asked = tokio::task::spawn_blocking(move || {
+            let found = address
+                .to_socket_addrs()
+                .into_iter()
+                .flatten()
+                .find(SocketAddr::is_ipv4);
+            let why = found.map_or(Some("it has no IPv4 address".to_owned()), |found| {
+                Plain::at(found).greet().err().map(|error| error.why)
+            })?;
+            Some(format!(
+                "the branch has started, but its port {address} does not lead to it from here: {why}"
+            ))
+        });
+        match asked.await.unwrap_or_else(|error| Some(error.to_string())) {
+            None => Ok(()),
+            Some(text) => Err(NodeError::new(NodeErrorKind::Unreachable, text)
+                .hint("if the engine is on another machine, run the clients in containers, and name their network with --network")),
+        }
     }
 
     /// If no further ports can be had, it waits for a used one to become quiet.
@@ -264,7 +300,11 @@ impl Host {
     async fn supply(&mut self, hosts: &Hosts) -> Result<(), NodeError> {
         let offers = match self.ask(Order::Demand(self.entrance.clone())).await? {
             None => return Ok(()),
-            Some(Demand::Forwarder(route)) => hosts.forward(&self.container, route, &self.program).await?,
+            Some(Demand::Forwarder(route)) => {
+                hosts
+                    .forward(&self.container, route, self.interface, &self.program)
+                    .await?
+            }
             Some(Demand::Ports(count)) => {
                 let (address, now) = (
                     self.entrance.address,
@@ -275,6 +315,10 @@ impl Host {
             }
         };
         self.ask(Order::Supply(offers)).await
+    }
+
+    pub async fn reset(&mut self, name: &str) -> Result<BranchInfo, NodeError> {
+        self.ask(Order::Reset(name.to_owned())).await
     }
 
     pub async fn detach(mut self) -> Result<BranchInfo, NodeError> {

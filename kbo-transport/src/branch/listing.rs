@@ -9,33 +9,50 @@ use serde::de::DeserializeOwned;
 
 use super::hosts::{PAUSE, is_running};
 use super::owner::LABEL;
-use super::{BranchList, Hosts, Order, Owner};
+use super::{BranchInfo, BranchList, Hosts, Order, Owners};
 use crate::drill::line::failed;
 use crate::engine_api::containers::{self, Summary};
 
 /// Time for a host to tell what it has.
 const LISTING: Duration = Duration::from_secs(15);
 
-/// Without an owner, each of these works on all hosts.
 impl Hosts {
-    pub async fn list(&self, owner: Option<&Owner>) -> Result<BranchList, NodeError> {
-        Ok(self.list_all(&self.all(owner).await?).await)
+    pub async fn list(&self, owners: &Owners) -> Result<BranchList, NodeError> {
+        Ok(self.list_all(&self.all(owners).await?).await)
     }
 
     /// Returns whether there was a branch with this name or address.
-    pub async fn remove(&self, owner: Option<&Owner>, name: &str) -> Result<bool, NodeError> {
-        let (hosts, mut silent) = (self.all(owner).await?, vec![]);
+    pub async fn remove(&self, owners: &Owners, name: &str) -> Result<bool, NodeError> {
+        Ok(self.order(owners, name, Order::Remove).await? == Some(true))
+    }
+
+    pub async fn reset(&self, owners: &Owners, name: &str) -> Result<Option<BranchInfo>, NodeError> {
+        self.order(owners, name, Order::Reset).await
+    }
+
+    /// Gives an order about a branch to its host, if there is one.
+    async fn order<T: DeserializeOwned>(
+        &self,
+        owners: &Owners,
+        name: &str,
+        order: fn(String) -> Order,
+    ) -> Result<Option<T>, NodeError> {
+        let (hosts, mut silent) = (self.all(owners).await?, vec![]);
         let lists = hosts
             .iter()
             .map(|host| async move { (host, self.list_one(host).await) });
         let mut lists = FuturesUnordered::from_iter(lists);
         while let Some((host, list)) = lists.next().await {
-            if list.branches.iter().any(|one| one.name == name || one.address == name) {
-                return Ok(self.ask(&host.id, Order::Remove(name.to_owned())).await? == Some(true));
+            if let Some(found) = list
+                .branches
+                .into_iter()
+                .find(|one| one.name == name || one.address == name)
+            {
+                return self.ask(&host.id, order(found.name)).await;
             }
             silent.extend(list.silent);
         }
-        let Some(host) = silent.first() else { return Ok(false) };
+        let Some(host) = silent.first() else { return Ok(None) };
         let error = failed(&format!(
             "the branch {name} was not found, but the container {host} does not answer"
         ));
@@ -45,10 +62,19 @@ impl Hosts {
     }
 
     /// Removes the hosts, also those that do not answer. Returns what the others had.
-    pub async fn remove_all(&self, owner: Option<&Owner>) -> Result<BranchList, NodeError> {
-        let (hosts, mut left) = (self.all(owner).await?, vec![]);
+    pub async fn remove_all(&self, owners: &Owners) -> Result<BranchList, NodeError> {
+        let (hosts, mut left) = (self.all(owners).await?, vec![]);
         let list = self.list_all(&hosts).await;
         for host in &hosts {
+            // A door would keep the host's volume.
+            let doors = containers::list(
+                &self.engine.docker,
+                &[format!("{}={}", super::forwarder::LABEL, host.id)],
+            )
+            .await;
+            for door in doors.unwrap_or_default() {
+                self.engine.remove(&door.id).await;
+            }
             if !self.engine.remove(&host.id).await {
                 left.push(name(host));
             }
@@ -61,10 +87,10 @@ impl Hosts {
         Err(NodeError::new(NodeErrorKind::Engine, text).hint(format!("docker rm --force --volumes {}", left.join(" "))))
     }
 
-    async fn all(&self, owner: Option<&Owner>) -> Result<Vec<Summary>, NodeError> {
+    async fn all(&self, owners: &Owners) -> Result<Vec<Summary>, NodeError> {
         let found = containers::list(&self.engine.docker, &[LABEL.to_owned()]).await;
         let mut found = found.map_err(|error| self.engine.error("list the containers", &error))?;
-        found.retain(|host| owner.is_none_or(|owner| owner.owns(&host.labels)));
+        found.retain(|host| owners.own(&host.labels));
         Ok(found)
     }
 

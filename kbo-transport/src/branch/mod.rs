@@ -12,6 +12,7 @@
 //! | `hosts`, `network` | on the central machine | finds or creates the host, and chooses how clients reach it |
 //! | `owner`, `listing` | on the central machine | whose a host is; lists and removes branches |
 //! | `rota`, `forwarder` | on the central machine | supply a host with ports; a forwarder is a container of its own |
+//! | `door` | on both sides | a container that gives one branch a fixed address |
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm` | in the host | starts a Kafka, and proves that it serves the backup |
@@ -21,6 +22,7 @@
 mod applications;
 mod daemon;
 mod deleted;
+mod door;
 mod forwarder;
 mod gate;
 mod hosts;
@@ -47,11 +49,13 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::served::Served;
 use serde::{Deserialize, Serialize};
 
+pub use applications::{is_key_of_connect, is_named_for_connect};
 pub use daemon::serve;
+pub use door::Alias;
 pub use hosts::{Host, Hosts};
 pub use image::ImageWish;
 pub use network::Network;
-pub use owner::Owner;
+pub use owner::{Owner, Owners};
 
 /// Where the host's volume is mounted.
 const ROOT: &str = "/branches";
@@ -75,6 +79,9 @@ pub struct BranchInfo {
     pub address: String,
     /// The engine's network that has this address; `None` for the loopback interface.
     pub network: Option<String>,
+    /// Its second address, for clients in containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alias: Option<Alias>,
     /// The cluster of its backup.
     pub cluster: ClusterName,
     /// Its backup.
@@ -130,7 +137,7 @@ pub struct BranchList {
 }
 
 /// The request for a branch.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Wish {
     /// What its name begins with.
     pub prefix: String,
@@ -143,6 +150,11 @@ pub struct Wish {
     pub lets_expire: bool,
     /// Time for Kafka to start, and again to serve the backup.
     pub patience: Duration,
+    /// What clients are told in place of an IP address.
+    pub hostname: Option<String>,
+    /// A port for them that is not of kbo's choice.
+    pub port: Option<u16>,
+    pub alias: Option<Alias>,
 }
 
 /// Where clients reach the branches of a host.
@@ -162,7 +174,7 @@ enum Demand {
     Forwarder(forwarder::Route),
 }
 
-/// What the host is told, besides unpacking. A later kbo gives `Hello`, `List` and `Remove` to the hosts of this one.
+/// What the host is told, besides unpacking. A later kbo gives `Hello`, `List`, `Remove` and `Reset` to the hosts of this one.
 #[derive(Serialize, Deserialize)]
 enum Order {
     /// Answer. From then on the host does not end before the line does.
@@ -170,6 +182,8 @@ enum Order {
     List,
     /// Remove a branch by its name or address, and tell whether there was one.
     Remove(String),
+    /// Give the branch with this name a new Kafka behind its ports.
+    Reset(String),
     /// Take the template with this key for this line, and tell whether it exists. If not, this line has to make it, and others wait.
     Claim(String),
     /// Refuse unless there is room for so many bytes, and unless branches could start if `true`.
@@ -181,6 +195,10 @@ enum Order {
     Supply(Vec<ports::Offer>),
     /// Start a branch, or tell that there was no port for it.
     Start(Wish, Entrance),
+    /// Tell the doors that the line's branch needs.
+    Doors,
+    /// Wait until they listen.
+    AwaitDoors,
     /// Let the line's branch outlive the line.
     Detach,
     /// Remove the line's branch.

@@ -24,6 +24,8 @@ const NAMESPACE: &str = "/proc/self/ns/net";
 pub enum Network {
     /// They have the loopback interface of this process.
     Loopback,
+    /// On other machines. The engine forwards ports from all its interfaces.
+    Published,
     /// In containers on this network of the engine.
     Named(String),
     /// There are none, and no other process shares the host.
@@ -35,6 +37,7 @@ impl Network {
     pub(super) async fn identity(&self, engine: &Throwaway) -> Result<String, NodeError> {
         let name = match self {
             Self::Loopback => return Ok(own_loopback()),
+            Self::Published => return Ok("published".to_owned()),
             Self::Closed => return Ok(unique_tag()),
             Self::Named(name) => name,
         };
@@ -53,6 +56,10 @@ impl Network {
         body["HostConfig"]["NetworkMode"] = match self {
             Self::Closed => json!("none"),
             Self::Named(name) => json!(name),
+            Self::Published => {
+                publish(body, FORWARDED, self.interface());
+                json!("bridge")
+            }
             Self::Loopback if shares_loopback(engine, body.clone()).await => json!("host"),
             Self::Loopback => {
                 let all = crate::survey::placed(host).await?;
@@ -63,13 +70,22 @@ impl Network {
                     }
                     // The engine is rootless, or in a virtual machine.
                     None => {
-                        publish(body, FORWARDED);
+                        publish(body, FORWARDED, self.interface());
                         json!("bridge")
                     }
                 }
             }
         };
         Ok(())
+    }
+
+    /// Where the engine listens if it forwards ports.
+    pub(super) fn interface(&self) -> Ipv4Addr {
+        if *self == Self::Published {
+            Ipv4Addr::UNSPECIFIED
+        } else {
+            Ipv4Addr::LOCALHOST
+        }
     }
 
     /// Where clients reach a host that runs.
@@ -95,10 +111,10 @@ impl Network {
 }
 
 /// Lets the engine forward ports of its choice to these ports of a container.
-pub(super) fn publish(body: &mut Value, ports: Range<u16>) {
+pub(super) fn publish(body: &mut Value, ports: Range<u16>, interface: Ipv4Addr) {
     for port in ports.map(|port| format!("{port}/tcp")) {
         body["ExposedPorts"][&port] = json!({});
-        body["HostConfig"]["PortBindings"][&port] = json!([{ "HostIp": "127.0.0.1", "HostPort": "" }]);
+        body["HostConfig"]["PortBindings"][&port] = json!([{ "HostIp": interface, "HostPort": "" }]);
     }
 }
 

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 pub(super) const LABEL: &str = "kbo.branches";
 const STORE: &str = "kbo.branches.store";
 const FOLDER: &str = "kbo.branches.folder";
+const OF_FILES: &str = "files of user ";
 
 /// A cluster in a store.
 #[derive(Debug, Clone)]
@@ -23,7 +24,37 @@ pub struct Owner {
     folder: Option<String>,
 }
 
+/// Whose hosts are meant.
+#[derive(Debug, Clone)]
+pub enum Owners {
+    All,
+    These(Vec<Owner>),
+    /// All clusters, and these.
+    ClustersAnd(Vec<Owner>),
+}
+
+impl Owners {
+    pub(super) fn own(&self, labels: &Value) -> bool {
+        match self {
+            Self::All => true,
+            Self::ClustersAnd(_) if !labels[STORE].as_str().is_some_and(|store| store.starts_with(OF_FILES)) => true,
+            Self::These(owners) | Self::ClustersAnd(owners) => owners.iter().any(|owner| owner.owns(labels)),
+        }
+    }
+}
+
 impl Owner {
+    /// This user in a folder, for the branches of files.
+    pub fn of_files(name: ClusterName, folder: &Path) -> Self {
+        let (owner, user) = (Self::of(name, folder), rustix::process::geteuid().as_raw());
+        let own = |place: String| format!("{OF_FILES}{user} in {place}");
+        Self {
+            store: own(owner.store),
+            folder: owner.folder.map(own),
+            ..owner
+        }
+    }
+
     /// The store need not exist. This blocks if its disk hangs.
     pub fn of(cluster: ClusterName, store: &Path) -> Self {
         let folder = store.metadata().ok().and_then(|meta| {

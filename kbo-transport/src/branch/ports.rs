@@ -156,6 +156,11 @@ impl Ports {
         (lacking > 0 && undisturbed < WAITING).then_some(Shortage::Ports(lacking))
     }
 
+    /// Lets go of a port that a user asks for.
+    pub(super) fn vacate(&mut self, address: SocketAddr) {
+        self.stock.retain(|port| port.offer.address != address);
+    }
+
     /// A port that no client knows, or else the one that has been quiet longest.
     pub(super) fn take(&mut self, now: Instant) -> Option<Port> {
         self.watch(now);

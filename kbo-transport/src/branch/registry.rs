@@ -13,6 +13,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::served::Expectation;
 use kbo_core::text::human;
 
+use super::gate::Gate;
 use super::server::Server;
 use super::settings::Settings;
 use super::{BranchInfo, BranchList, BranchState, ROOT, TemplateInfo, Wish};
@@ -117,7 +118,8 @@ impl Branch {
     ) -> Self {
         let info = BranchInfo {
             name: format!("{}-{:.8}", wish.prefix, unique_tag()),
-            address: server.gate.address().to_string(),
+            address: server.gates[0].address().to_owned(),
+            alias: wish.alias.clone(),
             network,
             cluster: template.cluster.clone(),
             backup: template.backup.clone(),
@@ -141,9 +143,13 @@ impl Branch {
     fn time_left(&self) -> Option<Duration> {
         let detached = self.detached.filter(|_| !self.wish.keep)?;
         Some(
-            self.wish
-                .idle
-                .saturating_sub(self.server.gate.idle().min(detached.elapsed())),
+            self.wish.idle.saturating_sub(
+                self.server
+                    .gates
+                    .iter()
+                    .map(Gate::idle)
+                    .fold(detached.elapsed(), Duration::min),
+            ),
         )
     }
 
@@ -191,7 +197,7 @@ impl Registry {
             detached,
             ..
         } = self.branches.remove(name)?;
-        server.gate.close();
+        server.gates.iter().for_each(Gate::close);
         self.renew(
             &template,
             &wish,

@@ -26,26 +26,27 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// A Kafka with its folder and its port. Dropping it stops the Kafka, which takes a while.
 pub(super) struct Server {
-    pub(super) gate: Gate,
+    /// That of its address, and that of its alias. The Kafka of a reset takes them over.
+    pub(super) gates: Arc<[Gate]>,
     pub(super) served: Served,
     pub(super) warnings: Vec<String>,
     folder: PathBuf,
-    /// Where the gate leads.
-    kafka: SocketAddr,
+    /// Where the gates lead.
+    listeners: [SocketAddr; 2],
     jvm: Option<Arc<Jvm>>,
     sweeper: Option<Sender<()>>,
 }
 
 impl Server {
     /// Returns once it is proven to serve the backup.
-    pub(super) fn start(java: &Java, backup: &Unpacked, wish: &Wish, gate: Gate) -> Result<Self, NodeError> {
-        let listeners @ [kafka, ..] = free_addresses().map_err(cannot("open a port"))?;
+    pub(super) fn start(java: &Java, backup: &Unpacked, wish: &Wish, gates: Arc<[Gate]>) -> Result<Self, NodeError> {
+        let listeners @ [kafka, second, ..] = free_addresses().map_err(cannot("open a port"))?;
         let mut server = Self {
-            gate,
+            gates,
             served: Served::default(),
             warnings: vec![],
             folder: Path::new(ROOT).join(unique_tag()),
-            kafka,
+            listeners: [kafka, second],
             jvm: None,
             sweeper: None,
         };
@@ -53,7 +54,11 @@ impl Server {
         let settings = backup
             .settings
             .fitted(java.kafka_version().as_deref(), wish.lets_expire);
-        let settings = settings.of_branch(&log_dir, server.gate.address(), listeners);
+        let settings = settings.of_branch(
+            &log_dir,
+            &Vec::from_iter(server.gates.iter().map(Gate::address)),
+            listeners,
+        );
         backup
             .template
             .link(&log_dir, &settings.metadata, Some(&backup.cluster_id))?;
@@ -86,15 +91,21 @@ impl Server {
 
     /// Lets clients in, unless [somebody has knocked](Gate::open).
     pub(super) fn open(&self, java: &Java) -> Result<bool, NodeError> {
-        let (log_dir, kafka) = (self.folder.join("data"), self.kafka);
         let insists = java.kafka_version().as_deref().is_some_and(is_before_3_8);
-        let seen = Mutex::new(metadata_size(&log_dir));
-        self.gate.open(kafka, move || {
-            let (mut seen, size) = (lock(&seen), metadata_size(&log_dir));
-            if *seen != size && lower_min_isr(&log_dir, kafka, insists).is_some() {
-                *seen = size;
-            }
-        })
+        self.gates
+            .iter()
+            .zip(self.listeners)
+            .try_fold(true, |is_open, (gate, kafka)| {
+                let log_dir = self.folder.join("data");
+                let seen = Mutex::new(metadata_size(&log_dir));
+                let before_answer = move || {
+                    let (mut seen, size) = (lock(&seen), metadata_size(&log_dir));
+                    if *seen != size && lower_min_isr(&log_dir, kafka, insists).is_some() {
+                        *seen = size;
+                    }
+                };
+                Ok(is_open && gate.open(kafka, before_answer)?)
+            })
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -116,11 +127,11 @@ impl Server {
         .unwrap();
         port.offer.address = port.listener.local_addr().unwrap();
         Self {
-            gate: Gate::new(port),
+            gates: [Gate::new(port, None)].into(),
             served: Served::default(),
             warnings: vec![],
             folder: PathBuf::new(),
-            kafka: address,
+            listeners: [address; 2],
             jvm: None,
             sweeper: None,
         }
@@ -133,7 +144,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.gate.close();
+        self.gates = [].into();
         // A Kafka that still runs would fill the log with errors about its files.
         if self.jvm.as_ref().is_none_or(|jvm| jvm.stop(&self.file())) {
             let _ = fs::remove_dir_all(&self.folder);
@@ -141,13 +152,18 @@ impl Drop for Server {
     }
 }
 
-/// Three free ports. They are on a random loopback address, so that no connection takes one before Kafka does.
-fn free_addresses() -> std::io::Result<[SocketAddr; 3]> {
+/// Four free ports. They are on a random loopback address, so that no connection takes one before Kafka does.
+fn free_addresses() -> std::io::Result<[SocketAddr; 4]> {
     let mut random = [0; 2];
     crate::random(&mut random)?;
     let bind = || TcpListener::bind((Ipv4Addr::new(127, random[0] | 1, random[1], 1), 0));
-    let [first, second, third] = [bind()?, bind()?, bind()?];
-    Ok([first.local_addr()?, second.local_addr()?, third.local_addr()?])
+    let [first, second, third, fourth] = [bind()?, bind()?, bind()?, bind()?];
+    Ok([
+        first.local_addr()?,
+        second.local_addr()?,
+        third.local_addr()?,
+        fourth.local_addr()?,
+    ])
 }
 
 /// The restore's proof, once. It then removes the members that the backup has left in its groups, for which new consumers would wait.

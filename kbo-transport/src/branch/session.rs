@@ -1,5 +1,6 @@
 //! The orders of one line to a host.
 
+use std::cell::Cell;
 use std::io::Read;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::net::UnixStream;
@@ -11,12 +12,13 @@ use kbo_archive::partitions::Template;
 use kbo_archive::topics::Blueprint;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::Manifest;
-use kbo_core::ports::node::{NodeError, StageRequest};
+use kbo_core::manifest::{CAPTURE_FORMAT, Manifest};
+use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use serde_json::{Value, json};
 
 use super::daemon::Daemon;
 use super::forwarder::{Route, await_lifeline};
+use super::gate::Gate;
 use super::jvm::Java;
 use super::ports::{Offer, Shortage};
 use super::registry::{Branch, Scratch, Unpacked};
@@ -50,10 +52,21 @@ impl Holder for Session<'_> {
 
     fn unpack(&mut self, node: &NodeName, request: &StageRequest, archive: &mut dyn Read) -> Result<(), NodeError> {
         let (folder, template) = self.draft.as_mut().ok_or_else(|| failed("no template is being made"))?;
-        match request.dataset {
-            Dataset::Config => holder::unpack(&folder.0.join("nodes"), node, request, archive),
-            Dataset::Data => Ok(template.unpack(request, archive)?),
+        let done = Cell::new(0);
+        let (progress, is_beyond) = (|bytes| done.set(bytes), || done.get() > request.raw_size);
+        let unpacked = match request.dataset {
+            Dataset::Config => holder::unpack(&folder.0.join("nodes"), node, request, archive, &progress, &is_beyond),
+            Dataset::Data => template
+                .unpack(request, archive, &progress, &is_beyond)
+                .map_err(NodeError::from),
+        };
+        if is_beyond() {
+            return Err(NodeError::new(
+                NodeErrorKind::Damaged,
+                "it unpacks to more than its manifest says",
+            ));
         }
+        unpacked
     }
 
     fn obey(&mut self, order: Order, progress: &dyn Fn(u64)) -> Result<Value, NodeError> {
@@ -68,6 +81,27 @@ impl Holder for Session<'_> {
                 let found = all.iter().find(|branch| branch.name == name || branch.address == name);
                 let server = found.and_then(|branch| registry().remove(&branch.name));
                 json!(server.is_some())
+            }
+            Order::Reset(name) => json!(self.reset(&name)?),
+            Order::Doors => json!(Vec::from_iter(
+                self.gates()?
+                    .iter()
+                    .flat_map(|gate| &gate.passage)
+                    .map(|passage| &passage.door)
+            )),
+            Order::AwaitDoors
+                if self
+                    .gates()?
+                    .iter()
+                    .flat_map(|gate| &gate.passage)
+                    .all(|passage| passage.await_door()) =>
+            {
+                Value::Null
+            }
+            Order::AwaitDoors => {
+                return Err(failed(
+                    "the container with the branch's fixed address does not reach the branch",
+                ));
             }
             Order::Claim(key) => json!(self.claim(key, progress)),
             Order::Check(bytes, is_for_branches) => {
@@ -155,19 +189,30 @@ impl<'a> Session<'a> {
         }
         // The configuration has keys and passwords, so it goes as soon as it is read.
         let nodes = Scratch(folder.0.join("nodes"));
-        let broker = manifest.nodes.iter().find(|node| node.role.is_broker());
+        let is_capture = manifest.format == CAPTURE_FORMAT;
+        let broker = manifest.nodes.iter().find(|node| node.role.is_broker() && !is_capture);
         let config = broker.map(|node| setup::configuration(&nodes.0, manifest, node, &mut warnings));
         let own = setup::own_properties(&config.unwrap_or_default());
         let mut properties = setup::portable(&own);
-        properties.retain(|key, value| settings::is_of_kafka(key) && !value.is_empty());
+        properties.retain(|key, value| settings::is_of_kafka(key) && settings::is_plain(value));
         let (then, now) = (
             broker.and_then(|node| node.kafka_version.as_ref()),
             self.host.java().ok().and_then(Java::kafka_version),
         );
-        if let Some((then, now)) = then.zip(now).filter(|(then, now)| *then != now) {
+        if let Some((then, now)) = then.zip(now.as_ref()).filter(|(then, now)| then != now) {
             warnings.push(format!("the backup is of Kafka {then}, and the image has {now}"));
         }
         warnings.extend(applications::warnings(&template));
+        let mut settings = Settings {
+            properties,
+            metadata,
+            warnings,
+            has_authorizer: own.get("authorizer.class.name").is_some_and(|class| !class.is_empty()),
+            deletion_delay: None,
+        };
+        if is_capture {
+            settings.of_capture(now.as_deref());
+        }
         let backup = Arc::new(Unpacked {
             info: TemplateInfo {
                 cluster: manifest.cluster.clone(),
@@ -179,13 +224,7 @@ impl<'a> Session<'a> {
                 .cluster_id
                 .clone()
                 .ok_or_else(|| failed("the backup has no cluster id"))?,
-            settings: Settings {
-                properties,
-                metadata,
-                warnings,
-                has_authorizer: own.get("authorizer.class.name").is_some_and(|class| !class.is_empty()),
-                deletion_delay: None,
-            },
+            settings,
             expectation,
             _folder: folder,
         });
@@ -226,7 +265,8 @@ impl<'a> Session<'a> {
     fn start(&mut self, wish: Wish, entrance: &Entrance) -> Result<Option<BranchInfo>, NodeError> {
         let (host, backup) = (self.host, self.backup()?);
         // A spare with retention would lose records while it waits.
-        let has_spares = !wish.is_last && !wish.lets_expire;
+        let has_spares = !wish.is_last && !wish.lets_expire && wish.port.is_none() && wish.alias.is_none();
+        let hostname = wish.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
         // If the start fails, the next attempt finds the template, and the user the container's log.
         lock(&host.registry).renew(&self.key, &wish, wish.idle);
         let mut registry = host.with_room(0, 0)?;
@@ -237,8 +277,8 @@ impl<'a> Session<'a> {
         drop(registry);
         let spare = spare
             .and_then(|spare| spare.join().ok()?)
-            .filter(|server| !server.is_lost());
-        let server = match spare.map_or_else(|| host.start(backup, &wish), |spare| Ok(Some(spare)))? {
+            .filter(|server| !server.is_lost() && server.gates[0].address().starts_with(&hostname));
+        let server = match spare.map_or_else(|| host.start(backup, &wish, entrance), |spare| Ok(Some(spare)))? {
             Some(server) if server.open(host.java()?)? => server,
             _ => return Ok(None),
         };
@@ -249,9 +289,9 @@ impl<'a> Session<'a> {
             .get_mut(&self.key)
             .filter(|one| has_spares && is_warm && one.spare.is_none())
         {
-            let (backup, wish) = (Arc::clone(&one.backup), wish.clone());
+            let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
             one.spare = std::thread::Builder::new()
-                .spawn(move || host.start(&backup, &wish).ok().flatten())
+                .spawn(move || host.start(&backup, &wish, &entrance).ok().flatten())
                 .ok();
         }
         let branch = Branch::new(server, (&self.key, &backup.info), wish, entrance.network.clone());
@@ -262,10 +302,41 @@ impl<'a> Session<'a> {
         Ok(Some(info))
     }
 
+    fn gates(&self) -> Result<Arc<[Gate]>, NodeError> {
+        let registry = lock(&self.host.registry);
+        let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
+        Ok(Arc::clone(&branch.ok_or_else(removed)?.server.gates))
+    }
+
+    /// The old Kafka serves until the new one is proven, so a failure leaves the branch as it was.
+    fn reset(&self, name: &str) -> Result<BranchInfo, NodeError> {
+        let mut registry = lock(&self.host.registry);
+        let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
+        branch.detached = branch.detached.map(|_| Instant::now());
+        let (gates, wish, key) = (
+            Arc::clone(&branch.server.gates),
+            branch.wish.clone(),
+            branch.template.clone(),
+        );
+        let backup = registry.templates.get(&key).map(|one| Arc::clone(&one.backup));
+        drop(registry);
+        let backup = backup.filter(|backup| backup.template.is_unchanged());
+        let backup =
+            backup.ok_or_else(|| failed("the template of the branch has changed").hint("start a new branch"))?;
+        let server = self.host.start_behind(gates, &backup, &wish)?;
+
+        let mut registry = lock(&self.host.registry);
+        let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
+        server.open(self.host.java()?)?;
+        let old = std::mem::replace(&mut branch.server, server);
+        let _ = std::thread::Builder::new().spawn(move || drop(old));
+        Ok(branch.info())
+    }
+
     fn detach(&mut self) -> Result<BranchInfo, NodeError> {
         let mut registry = lock(&self.host.registry);
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get_mut(name));
-        let branch = branch.ok_or_else(|| failed("somebody has removed the branch"))?;
+        let branch = branch.ok_or_else(removed)?;
         branch.detached = Some(Instant::now());
         Ok(branch.info())
     }
@@ -292,6 +363,10 @@ impl<'a> Session<'a> {
             .link(Path::new(&format!("{ROOT}{IMAGE_DATA}")), &settings.metadata, None)?;
         Ok((variables, settings.warnings))
     }
+}
+
+fn removed() -> NodeError {
+    failed("somebody has removed the branch")
 }
 
 impl Drop for Session<'_> {

@@ -84,19 +84,31 @@ impl Settings {
         fitted
     }
 
-    /// Completes them for a branch, whose gate is at `advertised` and leads to the first of `listeners`.
+    /// Completes those of a capture, which has neither a broker's settings nor features. Few partitions let groups and transactions begin soon.
+    pub(super) fn of_capture(&mut self, version: Option<&str>) {
+        self.metadata
+            .format_for(version.and_then(of_apache).unwrap_or_default());
+        self.set("offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 share.coordinator.state.topic.num.partitions=1");
+    }
+
+    /// Completes them for a branch, whose gates are at the `advertised` addresses and lead to the first listeners.
     pub(super) fn of_branch(
         mut self,
         log_dir: &Path,
-        advertised: SocketAddr,
-        [clients, own, controller]: [SocketAddr; 3],
+        advertised: &[&str],
+        [first, second, own, controller]: [SocketAddr; 4],
     ) -> Self {
         self.set(SMALL);
+        let (mut clients, mut told) = (String::new(), String::new());
+        for (address, (name, listener)) in advertised.iter().zip([("PLAINTEXT", first), ("ALIAS", second)]) {
+            clients += &format!("{name}://{listener},");
+            told += &format!("{name}://{address},");
+        }
         // A laptop that sleeps must not fence the broker. Its connections to itself must not count as clients.
         self.set(&format!(
             "log.dirs={} broker.session.timeout.ms={NEVER} controller.quorum.voters=1@{controller} inter.broker.listener.name=OWN \
-             listeners=PLAINTEXT://{clients},OWN://{own},CONTROLLER://{controller} advertised.listeners=PLAINTEXT://{advertised},OWN://{own} \
-             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OWN:PLAINTEXT,CONTROLLER:PLAINTEXT",
+             listeners={clients}OWN://{own},CONTROLLER://{controller} advertised.listeners={told}OWN://{own} \
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,ALIAS:PLAINTEXT,OWN:PLAINTEXT,CONTROLLER:PLAINTEXT",
             log_dir.display()
         ));
         self
@@ -174,10 +186,32 @@ pub(super) fn is_of_kafka(key: &str) -> bool {
         && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '.')
 }
 
-/// Confluent's 7.x is Kafka's 3.x.
+/// Whether a value is plain: start scripts copy it into a file as it is, and the name of a class would load a plugin.
+pub(super) fn is_plain(value: &str) -> bool {
+    let is_plugin = |word: &str| {
+        word.contains('.')
+            && word.parse::<f64>().is_err()
+            && word.starts_with(char::is_alphabetic)
+            && !word.starts_with("org.apache.kafka.")
+    };
+    !value.is_empty()
+        && value
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || " ,._-+:".contains(c))
+        && !value.split([',', ' ']).any(is_plugin)
+}
+
 pub(super) fn is_before_3_8(version: &str) -> bool {
+    matches!(of_apache(version), Some((3, ..8)))
+}
+
+/// The major and the minor version. Confluent's 7.x is Kafka's 3.x.
+fn of_apache(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
-    matches!((numbers.next(), numbers.next()), (Some(3 | 7), Some(..8)))
+    numbers
+        .next()
+        .map(|major| if major >= 7 { major - 4 } else { major })
+        .zip(numbers.next())
 }
 
 #[test]

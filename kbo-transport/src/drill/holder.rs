@@ -82,7 +82,7 @@ impl Holder for Rehearsing {
     type Order = Order;
 
     fn unpack(&mut self, node: &NodeName, request: &StageRequest, archive: &mut dyn Read) -> Result<(), NodeError> {
-        unpack(Path::new(ROOT), node, request, archive)
+        unpack(Path::new(ROOT), node, request, archive, &|_| {}, &|| false)
     }
 
     fn obey(&mut self, order: Order, progress: &dyn Fn(u64)) -> Result<Value, NodeError> {
@@ -139,6 +139,8 @@ pub(crate) fn unpack(
     node: &NodeName,
     request: &StageRequest,
     archive: &mut dyn Read,
+    progress: &dyn Fn(u64),
+    cancel: &dyn Fn() -> bool,
 ) -> Result<(), NodeError> {
     let root = unpacked(root, node, request.dataset);
     let dirs = request.dirs.iter().map(|dir| DirSpec {
@@ -149,7 +151,7 @@ pub(crate) fn unpack(
         of_companion: false,
     });
     let dirs: Vec<DirSpec> = dirs.collect();
-    stage::unpack(request, &dirs, archive, &|_| {}, &|| false)?;
+    stage::unpack(request, &dirs, archive, progress, cancel)?;
     swap::swap(&request.run, &dirs)?;
     Ok(())
 }

@@ -43,7 +43,7 @@ pub struct NodeKafkaConfig {
 
 pub(crate) const WITH_ZOOKEEPER: &str = "runs with ZooKeeper, and kbo needs KRaft";
 
-pub(crate) const TO_KRAFT: &str = "replace it by a Kafka without ZooKeeper, such as the image apache/kafka; to keep its records, migrate it as in the chapter \"ZooKeeper to KRaft Migration\" of Kafka 3.9's documentation";
+pub(crate) const TO_KRAFT: &str = "`kbo capture` saves its records for tests; for backups, replace it by a Kafka without ZooKeeper, such as the image apache/kafka; to keep its records, migrate it as in the chapter \"ZooKeeper to KRaft Migration\" of Kafka 3.9's documentation";
 
 /// A listener address of the form `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]

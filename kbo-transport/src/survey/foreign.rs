@@ -50,7 +50,7 @@ impl Ignored {
     /// What to do, if it is a broker with which kbo does not work.
     #[doc(hidden)]
     pub fn remedy(&self) -> Option<&'static str> {
-        let other = "use its own tools for backups, or replace it by the image apache/kafka";
+        let other = "`kbo capture` saves its records for tests; use its own tools for backups, or replace it by the image apache/kafka";
         let remedies = [(WITH_ZOOKEEPER, TO_KRAFT), (NOT_KAFKA, other)];
         remedies
             .into_iter()

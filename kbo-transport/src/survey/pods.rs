@@ -77,7 +77,7 @@ async fn node(kubectl: &Kubectl, pod: &PodObject) -> Result<Surveyed, String> {
         ));
     }
     if let Some(("ReplicaSet", _)) = pod.owner() {
-        return Err("it belongs to a Deployment, and kbo needs the lasting names of a StatefulSet".to_owned());
+        return Err("it belongs to a Deployment, and kbo needs the lasting names of a StatefulSet; `kbo capture` saves its records for tests".to_owned());
     }
     let mut why = "it mounts no PersistentVolumeClaim, so no other pod can reach its files".to_owned();
     for container in Vec::from_iter(suspects(pod).filter(|one| has_claim(pod, one))) {

@@ -5,8 +5,8 @@ use kbo_core::served::Served;
 use kbo_transport::branch::{ImageWish, Network};
 use serde::Serialize;
 
-use super::failed;
-use crate::drill::DrillEvent;
+use super::{Origin, failed};
+use crate::drill::{DrillEvent, Watcher};
 use crate::{Cluster, Error};
 
 /// How to make an image.
@@ -59,14 +59,21 @@ impl Cluster {
         how: &Imaging,
         watch: impl Fn(DrillEvent<'_>) + Sync,
     ) -> Result<Image, Error> {
+        Origin::Backup(self, backup).image(how, &watch).await
+    }
+}
+
+impl Origin<'_> {
+    pub(crate) async fn image(self, how: &Imaging, watch: Watcher<'_>) -> Result<Image, Error> {
         let tag = &how.tag;
         if !is_tag(tag) {
             return Err(Error::usage(format!("{tag:?} is no name for an image"))
                 .hint("use lower case, such as shop-kafka or shop-kafka:4.1.1"));
         }
-        let hosts = self.hosts().await?;
+        let site = self.site().await?;
+        let hosts = &site.hosts;
         hosts.check_tag(tag).await.map_err(failed)?;
-        let claim = Box::pin(self.claim(&hosts, backup, how.image.as_deref(), &Network::Closed, &watch)).await?;
+        let claim = self.claim(&site, how.image.as_deref(), &Network::Closed, watch).await?;
         // It may be the name of the image that was pulled just now.
         hosts.check_tag(tag).await.map_err(failed)?;
         watch(DrillEvent::Step {
@@ -77,9 +84,9 @@ impl Cluster {
             base: &claim.image,
             tag,
             lets_expire: how.let_expire,
-            patience: self.config().settings.ready_timeout,
+            patience: site.patience,
         };
-        let made = hosts.image(claim.host, &wish, self.cancel()).await;
+        let made = hosts.image(claim.host, &wish, &site.cancel).await;
         let (served, mut warnings) = made.map_err(failed)?;
         warnings.extend(claim.warnings);
         warnings.push(

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::config::Config;
 use kbo_core::ids::ClusterName;
-use kbo_transport::branch::{Hosts, Owner};
+use kbo_transport::branch::{Hosts, Owners};
 
-use super::{BranchList, Home, failed};
+use super::{BranchInfo, BranchList, Home, engine, failed};
 use crate::discovery::{Choice, enclosing_project, locate};
-use crate::drill::local_engine;
 use crate::{Error, config};
 
 /// The branches of one cluster on this machine's engine, or those of all clusters.
@@ -16,6 +15,8 @@ use crate::{Error, config};
 pub struct Branches {
     engine: String,
     scope: Scope,
+    /// The folder whose branches of files are meant too.
+    files: Option<Home>,
 }
 
 #[derive(Debug, Clone)]
@@ -30,24 +31,53 @@ impl Branches {
     /// Those of the cluster of a configuration, from its store. Those that kbo 0.4 has started are known only by the cluster's name.
     pub fn of(config: &Config) -> Self {
         Self {
-            engine: local_engine(Some(config)),
+            engine: engine(Some(config)),
+            files: None,
             scope: Scope::Cluster(Home::of(config)),
         }
     }
 
-    /// Those of all clusters.
+    /// Those of all clusters and files.
     pub fn all() -> Self {
         Self {
-            engine: local_engine(None),
+            engine: engine(None),
+            files: None,
             scope: Scope::All,
         }
     }
 
     /// Those of the chosen cluster, or of all clusters if [`Choice::Here`] names none and is outside any Compose project with Kafka.
+    /// With that choice, the branches of files that this user has started in the working folder are meant too.
     ///
     /// # Errors
     /// Fails as [`locate`] does, and if both a kbo.toml elsewhere and this folder's Compose project could be meant.
     pub async fn chosen(choice: &Choice) -> Result<Self, Error> {
+        let files = Home::of_files().ok().filter(|_| *choice == Choice::Here);
+        let of_clusters = match (Self::of_clusters(choice).await, &files) {
+            // A project whose broker kbo cannot back up has only the branches of files.
+            (Err(_), Some(home))
+                if config::is_absent()
+                    && Self::only(home)
+                        .list()
+                        .await
+                        .is_ok_and(|list| !list.templates.is_empty()) =>
+            {
+                Self::only(home)
+            }
+            (found, _) => found?,
+        };
+        Ok(Self { files, ..of_clusters })
+    }
+
+    fn only(files: &Home) -> Self {
+        Self {
+            scope: Scope::NewProject(files.store.clone()),
+            files: Some(files.clone()),
+            ..Self::all()
+        }
+    }
+
+    async fn of_clusters(choice: &Choice) -> Result<Self, Error> {
         match locate(choice).await {
             Err(error) if error.message == config::nowhere().message => match enclosing_project().await {
                 Some(project) if project.is_known => Ok(Self::of(
@@ -75,7 +105,7 @@ impl Branches {
         }
     }
 
-    /// The folder of the Compose project that is meant, if kbo has never seen its Kafka. It has no branches.
+    /// The folder of the Compose project that is meant, if kbo has never seen its Kafka. It has only branches of files.
     pub fn new_project(&self) -> Option<&Path> {
         match &self.scope {
             Scope::NewProject(folder) => Some(folder),
@@ -88,10 +118,8 @@ impl Branches {
     /// # Errors
     /// Fails if the engine does not answer. A container that does not is named in [`BranchList::silent`].
     pub async fn list(&self) -> Result<BranchList, Error> {
-        let Some((hosts, owner)) = self.hosts().await? else {
-            return Ok(BranchList::default());
-        };
-        hosts.list(owner.as_ref()).await.map_err(failed)
+        let (hosts, owners) = self.hosts().await?;
+        hosts.list(&owners).await.map_err(failed)
     }
 
     /// Removes a branch by its name or its address. Its template stays for further branches.
@@ -99,12 +127,26 @@ impl Branches {
     /// # Errors
     /// Fails if there is no such branch.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        if let Some((hosts, owner)) = self.hosts().await?
-            && hosts.remove(owner.as_ref(), name).await.map_err(failed)?
-        {
-            return Ok(());
-        }
-        Err(Error::usage(format!("there is no branch {name}")).hint("`kbo branches` shows the names"))
+        let (hosts, owners) = self.hosts().await?;
+        hosts
+            .remove(&owners, name)
+            .await
+            .map_err(failed)?
+            .then_some(())
+            .ok_or_else(|| unknown(name))
+    }
+
+    /// Takes a branch back to its seed, as [`Branch::reset`](super::Branch::reset) does.
+    ///
+    /// # Errors
+    /// Fails if there is no branch with this name or address, or if no further Kafka can be started.
+    pub async fn reset(&self, name: &str) -> Result<BranchInfo, Error> {
+        let (hosts, owners) = self.hosts().await?;
+        hosts
+            .reset(&owners, name)
+            .await
+            .map_err(failed)?
+            .ok_or_else(|| unknown(name))
     }
 
     /// Removes all of them with their templates and containers, also those that are kept or in use. Returns what there was.
@@ -112,19 +154,25 @@ impl Branches {
     /// # Errors
     /// Fails if the engine does not remove a container.
     pub async fn remove_all(&self) -> Result<BranchList, Error> {
-        let Some((hosts, owner)) = self.hosts().await? else {
-            return Ok(BranchList::default());
-        };
-        hosts.remove_all(owner.as_ref()).await.map_err(failed)
+        let (hosts, owners) = self.hosts().await?;
+        hosts.remove_all(&owners).await.map_err(failed)
     }
 
-    /// The engine, and whose hosts are meant unless all are. `None` if none is.
-    async fn hosts(&self) -> Result<Option<(Hosts, Option<Owner>)>, Error> {
-        let owner = match &self.scope {
-            Scope::All => None,
-            Scope::Cluster(home) => Some(home.owner().await?),
-            Scope::NewProject(_) => return Ok(None),
+    async fn hosts(&self) -> Result<(Hosts, Owners), Error> {
+        let mut owners = vec![];
+        if let Some(home) = &self.files {
+            owners.push(home.owner().await?);
+        }
+        let owners = match &self.scope {
+            Scope::All if owners.is_empty() => Owners::All,
+            Scope::All => Owners::ClustersAnd(owners),
+            Scope::Cluster(home) => Owners::These([owners, vec![home.owner().await?]].concat()),
+            Scope::NewProject(_) => Owners::These(owners),
         };
-        Ok(Some((Hosts::connect(&self.engine).await.map_err(failed)?, owner)))
+        Ok((Hosts::connect(&self.engine).await.map_err(failed)?, owners))
     }
+}
+
+fn unknown(name: &str) -> Error {
+    Error::usage(format!("there is no branch {name}")).hint("`kbo branches` shows the names")
 }

@@ -11,6 +11,7 @@
 //! [`Cluster::branch`] takes options, [`Branches`] lists and removes the branches of any process, and [`Cluster::image`] puts the same node
 //! into a container image.
 
+mod addresses;
 mod image;
 mod list;
 mod live;
@@ -21,18 +22,21 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use kbo_core::config::Config;
+use kbo_core::config::{Config, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
-pub use kbo_transport::branch::{BranchInfo, BranchList, BranchState, TemplateInfo};
+pub use kbo_transport::branch::{Alias, BranchInfo, BranchList, BranchState, TemplateInfo};
 use kbo_transport::branch::{Host, Network, Owner, Wish};
 
-use crate::drill::DrillEvent;
+use crate::drill::{DrillEvent, Watcher, local_engine};
+use crate::error::{OrUsage, unless_interrupted};
+use crate::seed::{Capture, Captured};
 use crate::transports::blocking;
 use crate::{Cluster, Error, Outcome};
 pub use image::{Image, Imaging};
 pub use list::Branches;
+pub(crate) use template::Origin;
 
 /// In the place of a backup: the cluster as it is now.
 pub const LIVE: &str = "live";
@@ -45,6 +49,13 @@ pub struct Branching {
     pub image: Option<String>,
     /// A network of the engine, for clients in containers. By default the branch listens on the loopback interface.
     pub network: Option<String>,
+    /// The name by which clients find the branch. With a `network`, it is the branch's [`Alias`] there, and clients on this machine get an
+    /// address of their own.
+    pub hostname: Option<String>,
+    /// A fixed port. Clients of an earlier Kafka on that port can write to the branch. An alias has 9092 by default.
+    pub port: Option<u16>,
+    /// Whether the branch listens on all interfaces of the engine's machine, where anybody can use it.
+    pub publish: bool,
     /// Whether the branch and its template stay until somebody removes them, even if the [`Branch`] is dropped.
     pub keep: bool,
     /// How long a [detached](Branch::detach) branch stays without a client, and its template without a branch. The default is an hour.
@@ -58,6 +69,9 @@ impl Default for Branching {
         Self {
             image: None,
             network: None,
+            hostname: None,
+            port: None,
+            publish: false,
             keep: false,
             idle: Duration::from_secs(3600),
             let_expire: false,
@@ -82,6 +96,23 @@ impl Branch {
     /// Its name and its backup, and what it served at its start.
     pub fn info(&self) -> &BranchInfo {
         &self.info
+    }
+
+    /// Takes it back to its seed, at the same address. Clients remember offsets and producer ids, so create them again afterwards.
+    ///
+    /// # Errors
+    /// Fails if no further Kafka can be started. The branch then stays as it was.
+    pub async fn reset(&mut self) -> Result<(), Error> {
+        let host = self.host.get_mut().unwrap_or_else(PoisonError::into_inner);
+        host.reset(&self.info.name).await.map(drop).map_err(failed)
+    }
+
+    /// Captures all that it has now into a new file. For options, run a [`Capture`] of its address.
+    ///
+    /// # Errors
+    /// As for [`Capture::run`].
+    pub async fn save(&self, file: impl Into<PathBuf>) -> Result<Captured, Error> {
+        Capture::of([self.address()]).run(file, |_| {}).await
     }
 
     /// Leaves the branch running, until it has been [idle](Branching::idle) for long enough or somebody removes it.
@@ -129,9 +160,23 @@ impl Cluster {
         how: &Branching,
         watch: impl Fn(DrillEvent<'_>) + Sync,
     ) -> Result<Branch, Error> {
-        let network = how.network.clone().map_or(Network::Loopback, Network::Named);
-        let hosts = self.hosts().await?;
-        let mut claim = Box::pin(self.claim(&hosts, backup, how.image.as_deref(), &network, &watch)).await?;
+        Origin::Backup(self, backup).branch(how, &watch).await
+    }
+}
+
+impl Origin<'_> {
+    pub(crate) async fn branch(self, how: &Branching, watch: Watcher<'_>) -> Result<Branch, Error> {
+        let site = self.site().await?;
+        let (network, addressed) = how.addresses(site.hosts.machine())?;
+        if let Some(alias) = &addressed.alias {
+            site.hosts.check_alias(alias).await.map_err(failed)?;
+        }
+        let mut claim = self.claim(&site, how.image.as_deref(), &network, watch).await?;
+        if network == Network::Published {
+            claim.warnings.push(
+                "whoever reaches the engine's machine can read and write the branch, without a password".to_owned(),
+            );
+        }
         if claim.is_new {
             watch(DrillEvent::Step {
                 title: "starting Kafka",
@@ -142,12 +187,12 @@ impl Cluster {
             prefix: claim.name,
             idle: how.idle,
             keep: how.keep,
-            is_last: backup == LIVE,
+            is_last: matches!(self, Self::Backup(_, LIVE)),
             lets_expire: how.let_expire,
-            patience: self.config().settings.ready_timeout,
+            patience: site.patience,
+            ..addressed
         };
-        let mut info = self
-            .unless_interrupted(claim.host.start(&hosts, wish))
+        let mut info = unless_interrupted(&site.cancel, claim.host.start(&site.hosts, wish))
             .await?
             .map_err(failed)?;
         info.warnings.extend(claim.warnings);
@@ -159,12 +204,24 @@ impl Cluster {
     }
 }
 
-/// A cluster in its store, by which its branches are known.
+/// The engine at `DOCKER_HOST=tcp://`, or else that of this machine. A cluster's backups have its keys, so they cross the network only if
+/// there is no engine here.
+fn engine(config: Option<&Config>) -> String {
+    let local = local_engine(config);
+    let stays_here = config.is_some() && std::path::Path::new(local.trim_start_matches("unix://")).exists();
+    let named = std::env::var("DOCKER_HOST").ok();
+    named
+        .filter(|host| host.starts_with("tcp://") && (!stays_here || clear_tcp(host, false).is_ok()))
+        .unwrap_or(local)
+}
+
+/// A cluster in its store, or the working folder for files. Branches are known by it.
 #[derive(Debug, Clone)]
 struct Home {
     cluster: ClusterName,
     store: PathBuf,
     timeout: Duration,
+    is_of_files: bool,
 }
 
 impl Home {
@@ -174,7 +231,18 @@ impl Home {
             cluster: config.cluster_name.clone(),
             store: std::path::absolute(store).unwrap_or_else(|_| store.clone()),
             timeout: config.settings.store_timeout,
+            is_of_files: false,
         }
+    }
+
+    fn of_files() -> Result<Self, Error> {
+        let nowhere = || "cannot tell to which folder the branches of files belong".to_owned();
+        Ok(Self {
+            cluster: "files".parse().or_usage(nowhere)?,
+            store: std::env::current_dir().or_usage(nowhere)?,
+            timeout: crate::types::Settings::default().store_timeout,
+            is_of_files: true,
+        })
     }
 
     async fn owner(&self) -> Result<Owner, Error> {
@@ -182,8 +250,10 @@ impl Home {
             cluster,
             store,
             timeout,
+            is_of_files,
         } = self.clone();
-        let found = tokio::time::timeout(timeout, blocking(move || Owner::of(cluster, &store))).await;
+        let owner = if is_of_files { Owner::of_files } else { Owner::of };
+        let found = tokio::time::timeout(timeout, blocking(move || owner(cluster, &store))).await;
         found.map_err(|_| {
             let text = format!("the disk of the store {} does not answer", self.store.display());
             Error::new(Outcome::Failed, text).hint("check that disk and its mount")

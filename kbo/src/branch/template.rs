@@ -1,21 +1,28 @@
 //! Gets a backup into the container of the branches, unless it is there.
 
 use std::path::Path;
+use std::time::Duration;
 
-use kbo_archive::topics::{Blueprint, Watch};
+use kbo_archive::topics::{Blueprint, Opened, Watch};
 use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::{Dataset, Runner};
+use kbo_core::manifest::ArchiveRecord;
 use kbo_core::orchestrator::note;
-use kbo_core::ports::store::BackupStore;
+use kbo_core::ports::store::{BackupStore, StoreError};
+use kbo_core::ports::topics::StagedPartition;
 use kbo_transport::branch::{Host, Hosts, Network, Owner};
 
-use super::{Home, LIVE, failed};
+use super::{Home, LIVE, engine, failed};
 use crate::drill::preflight::{image, refuse_tiered};
-use crate::drill::{DrillEvent, Watcher, local_engine};
+use crate::drill::{DrillEvent, Watcher, stage_request, unpacked_size};
+use crate::error::unless_interrupted;
+use crate::program::Program;
+use crate::seed::Seed;
 use crate::serving::named_holdings;
 use crate::transports::blocking;
-use crate::{Cluster, Error, Outcome, Wanted};
+use crate::types::Settings;
+use crate::{Cancel, Cluster, Error, Outcome, Wanted};
 
 /// The command, in the record of a backup's health.
 const BY: &str = "branch";
@@ -35,20 +42,79 @@ pub(super) struct Claim {
     pub(super) warnings: Vec<String>,
 }
 
-impl Cluster {
-    pub(super) async fn hosts(&self) -> Result<Hosts, Error> {
-        Hosts::connect(&local_engine(Some(self.config()))).await.map_err(failed)
+/// The engine that gets a branch, and who asks for it.
+pub(crate) struct Site {
+    pub(super) hosts: Hosts,
+    owner: Owner,
+    program: Program,
+    pub(super) cancel: Cancel,
+    /// Time for Kafka to start.
+    pub(super) patience: Duration,
+}
+
+/// What a branch is made of.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    /// A backup, as the user has named it.
+    Backup(&'a Cluster, &'a str),
+    File(&'a Seed),
+}
+
+/// The same once the backup is found.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Store(&'a Cluster, &'a BackupId),
+    File(&'a Seed),
+}
+
+impl Origin<'_> {
+    pub(super) async fn site(self) -> Result<Site, Error> {
+        let (config, home, program, cancel) = match self {
+            Self::Backup(cluster, _) => (
+                Some(cluster.config()),
+                Home::of(cluster.config()),
+                cluster.0.program.clone(),
+                cluster.cancel(),
+            ),
+            Self::File(seed) => (None, Home::of_files()?, seed.program.found().await?, &seed.cancel),
+        };
+        Ok(Site {
+            hosts: unless_interrupted(cancel, Hosts::connect(&engine(config)))
+                .await?
+                .map_err(failed)?,
+            owner: unless_interrupted(cancel, home.owner()).await??,
+            program,
+            cancel: cancel.clone(),
+            patience: config.map_or(Settings::default().ready_timeout, |config| {
+                config.settings.ready_timeout
+            }),
+        })
     }
 
     pub(super) async fn claim(
+        self,
+        site: &Site,
+        other_image: Option<&str>,
+        network: &Network,
+        watch: Watcher<'_>,
+    ) -> Result<Claim, Error> {
+        match self {
+            Self::Backup(cluster, backup) => Box::pin(cluster.claim(site, backup, other_image, network, watch)).await,
+            Self::File(seed) => Box::pin(Source::File(seed).claim(site, other_image, network, watch)).await,
+        }
+    }
+}
+
+impl Cluster {
+    async fn claim(
         &self,
-        hosts: &Hosts,
+        site: &Site,
         backup: &str,
         other_image: Option<&str>,
         network: &Network,
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
-        let owner = self.unless_interrupted(Home::of(self.config()).owner()).await??;
+        let hosts = &site.hosts;
         if backup == LIVE {
             // A mistake in the request must not cost the cluster a freeze.
             hosts.check_network(network).await.map_err(failed)?;
@@ -65,9 +131,8 @@ impl Cluster {
                 return Err(error.hint("name one with --image, such as apache/kafka of the same version"));
             }
             let live = Box::pin(self.back_up_live()).await?;
-            let claim = live
-                .cluster
-                .claim_on(hosts, &owner, &live.id, other_image, network, watch)
+            let claim = Source::Store(&live.cluster, &live.id)
+                .claim(site, other_image, network, watch)
                 .await;
             live.discard().await;
             return Ok(Claim {
@@ -78,40 +143,47 @@ impl Cluster {
         let backup = self
             .unless_interrupted(self.find(backup, Wanted::Datasets(&[Dataset::Data])))
             .await??;
-        let mut claim = self
-            .claim_on(hosts, &owner, &backup.id, other_image, network, watch)
+        let mut claim = Source::Store(self, &backup.id)
+            .claim(site, other_image, network, watch)
             .await?;
         claim.warnings.extend(backup.lines().into_iter().skip(1));
         claim.name = backup.name.map_or(claim.name, |name| name.to_string());
         Ok(claim)
     }
+}
 
-    async fn claim_on(
-        &self,
-        hosts: &Hosts,
-        owner: &Owner,
-        id: &BackupId,
+impl Source<'_> {
+    async fn claim(
+        self,
+        site: &Site,
         other_image: Option<&str>,
         network: &Network,
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
-        let manifest = self.stores().manifest(id).await?;
-        let broker = manifest.nodes.iter().find(|node| node.role.is_broker());
+        let Site { hosts, cancel, .. } = site;
+        let (manifest, name) = match self {
+            Self::Store(cluster, id) => (cluster.stores().manifest(id).await?, cluster.name().to_string()),
+            Self::File(seed) => (seed.backup.manifest().clone(), seed.name()),
+        };
+        let (id, broker) = (&manifest.id, manifest.nodes.iter().find(|node| node.role.is_broker()));
         let broker = broker.filter(|_| manifest.kind.datasets().contains(&Dataset::Data));
-        let image = image(
-            broker.ok_or_else(|| Error::usage(format!("backup {id} has no data of a broker")))?,
-            other_image,
-        )?;
-        let pulled = self.unless_interrupted(hosts.pull(&image)).await?.map_err(failed)?;
-        let program = self.0.program.file().unwrap_or(Path::new("/proc/self/exe"));
+        let broker = broker.ok_or_else(|| Error::usage(format!("backup {id} has no data of a broker")))?;
+        let image = match self {
+            Self::Store(..) => image(broker, other_image)?,
+            Self::File(seed) => seed.vetted_image(broker, other_image)?,
+        };
+        let pulled = unless_interrupted(cancel, hosts.pull(&image)).await?.map_err(failed)?;
+        let program = site.program.file().unwrap_or(Path::new("/proc/self/exe"));
         let mut host = hosts
-            .open(owner, &pulled, network, program, self.cancel())
+            .open(&site.owner, &pulled, network, program, cancel)
             .await
             .map_err(failed)?;
-        let is_new = !self.unless_interrupted(host.claim(&manifest)).await?.map_err(failed)?;
+        let is_new = !unless_interrupted(cancel, host.claim(&manifest))
+            .await?
+            .map_err(failed)?;
         if is_new {
-            let unpacking = Box::pin(self.unpack_template(&mut host, id, *network != Network::Closed, watch));
-            self.unless_interrupted(unpacking).await??;
+            let unpacking = Box::pin(self.unpack_template(&mut host, cancel, *network != Network::Closed, watch));
+            unless_interrupted(cancel, unpacking).await??;
         }
         let companions = manifest.companions.iter().filter(|_| is_new);
         let warnings = companions
@@ -121,7 +193,7 @@ impl Cluster {
             host,
             image,
             id: id.clone(),
-            name: self.name().to_string(),
+            name,
             is_new,
             warnings,
         })
@@ -129,15 +201,18 @@ impl Cluster {
 
     /// Sends the nodes' configuration, and one replica of each partition.
     async fn unpack_template(
-        &self,
+        self,
         host: &mut Host,
-        id: &BackupId,
+        cancel: &Cancel,
         is_for_branches: bool,
         watch: Watcher<'_>,
     ) -> Result<(), Error> {
         // As long as it is open, no rotation removes it.
-        let backup = self.examine(id, BY).await?;
-        let (opened, cancel) = (backup.clone(), self.cancel().clone());
+        let backup = match self {
+            Self::Store(cluster, id) => cluster.examine(id, BY).await?,
+            Self::File(seed) => seed.backup.clone(),
+        };
+        let (opened, cancel) = (backup.clone(), cancel.clone());
         let planning = blocking(move || {
             let watch = Watch {
                 progress: &|_, _| {},
@@ -151,35 +226,71 @@ impl Cluster {
             host.during(planning).await.map_err(failed)???,
             backup.manifest().without_companions(),
         );
-        let bytes: u64 = blueprint.replicas.values().flatten().map(|replica| replica.bytes).sum();
+        let bytes = size(blueprint.replicas.values().flatten());
+        let mut archives = Vec::from_iter(&manifest.archives);
+        archives.retain(|archive| archive.dataset != Dataset::Data || blueprint.replicas.contains_key(&archive.name));
+        let (needed, title) = match self {
+            Self::Store(_, id) => (bytes, format!("unpacking {id}")),
+            // Its index may understate its partitions, but the host takes no more of an archive than the manifest says.
+            Self::File(seed) => (
+                archives.iter().copied().map(unpacked_size).fold(0, u64::saturating_add),
+                format!("unpacking {seed}"),
+            ),
+        };
         let copies = if is_for_branches { 1 } else { COPIES_FOR_AN_IMAGE };
-        host.check(bytes.saturating_mul(copies), is_for_branches)
+        host.check(needed.saturating_mul(copies), is_for_branches)
             .await
             .map_err(failed)?;
-        watch(DrillEvent::Step {
-            title: &format!("unpacking {id}"),
-            bytes,
-        });
-        let mut before = 0;
-        for archive in &manifest.archives {
+        if !archives.is_empty() {
+            watch(DrillEvent::Step { title: &title, bytes });
+        }
+        let mut before = 0_u64;
+        for archive in archives {
             let replicas = blueprint.replicas.remove(&archive.name).unwrap_or_default();
-            if archive.dataset == Dataset::Data && replicas.is_empty() {
-                continue;
-            }
-            let share: u64 = replicas.iter().map(|replica| replica.bytes).sum();
-            let progress = |done: u64| watch(DrillEvent::Read(before + done.min(share)));
-            if let Err(error) = self
-                .unpack(&mut host.line, (id, BY), archive, replicas, &progress)
-                .await
-            {
-                let error = error.of(&archive.name);
-                if error.outcome == Outcome::Damaged {
-                    note(self.stores(), id, &Verdict::failed(Check::Bytes, BY, &error.message)).await;
+            let share = size(&replicas);
+            let progress = |done: u64| watch(DrillEvent::Read(before.saturating_add(done.min(share))));
+            let sent = match self {
+                Self::Store(cluster, id) => {
+                    cluster
+                        .unpack(&mut host.line, (id, BY), archive, replicas, &progress)
+                        .await
+                }
+                Self::File(seed) => send(seed, host, archive, replicas, &progress).await,
+            };
+            if let Err(error) = sent.map_err(|error| error.of(&archive.name)) {
+                if let (Self::Store(cluster, id), Outcome::Damaged) = (self, error.outcome) {
+                    note(cluster.stores(), id, &Verdict::failed(Check::Bytes, BY, &error.message)).await;
                 }
                 return Err(error);
             }
-            before += share;
+            before = before.saturating_add(share);
         }
         host.seal(manifest, blueprint).await.map_err(failed)
     }
+}
+
+fn size<'a>(replicas: impl IntoIterator<Item = &'a StagedPartition>) -> u64 {
+    replicas
+        .into_iter()
+        .fold(0, |sum, replica| sum.saturating_add(replica.bytes))
+}
+
+async fn send(
+    seed: &Seed,
+    host: &mut Host,
+    archive: &ArchiveRecord,
+    replicas: Vec<StagedPartition>,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<(), Error> {
+    let (mut source, mut done) = (seed.backup.stream(archive)?, 0_u64);
+    host.line
+        .unpack(&archive.node, stage_request(archive, replicas))
+        .await
+        .map_err(failed)?;
+    while let Some(bytes) = source.next().await.map_err(StoreError::Stream)? {
+        host.line.write(&bytes).await.map_err(failed)?;
+        done += bytes.len() as u64;
+        progress(done.saturating_mul((archive.raw_size / archive.size).max(1)));
+    }
+    host.line.unpacked().await.map_err(failed)
 }

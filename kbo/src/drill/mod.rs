@@ -333,16 +333,7 @@ impl Cluster {
         let is_part =
             !partitions.is_empty() && partitions.iter().map(|one| one.bytes).sum::<u64>() < archive.raw_size / 4 * 3;
         let folders = Selection::Folders(partitions.iter().map(|one| one.folder.clone()).collect());
-        let mut request = StageRequest {
-            run: RunId::at(Timestamp::now()),
-            dataset: archive.dataset,
-            sha256: archive.sha256,
-            hashed: archive.hashed,
-            dirs: archive.dirs.clone(),
-            raw_size: archive.raw_size,
-            partitions,
-            changes: Default::default(),
-        };
+        let mut request = stage_request(archive, partitions);
         let mut source = if is_part && let Some(part) = self.stores().open_selection(id, &archive.name, folders).await?
         {
             request.changes.delivery = Delivery::Rest(0);
@@ -369,6 +360,26 @@ impl Cluster {
         }
         line.unpacked().await.map_err(failed)
     }
+}
+
+pub(crate) fn stage_request(archive: &ArchiveRecord, partitions: Vec<StagedPartition>) -> StageRequest {
+    StageRequest {
+        run: RunId::at(Timestamp::now()),
+        dataset: archive.dataset,
+        sha256: archive.sha256,
+        hashed: archive.hashed,
+        dirs: archive.dirs.clone(),
+        raw_size: unpacked_size(archive),
+        partitions,
+        changes: Default::default(),
+    }
+}
+
+/// The most that an archive's tar can take, by its manifest. An entry has headers with two paths at most.
+pub(crate) fn unpacked_size(archive: &ArchiveRecord) -> u64 {
+    archive
+        .raw_size
+        .saturating_add(archive.entries.saturating_add(1).saturating_mul(10 << 10))
 }
 
 pub(crate) fn failed(error: NodeError) -> Error {

@@ -189,12 +189,27 @@ impl Cluster {
     pub async fn replay(
         &self,
         backup: Arc<dyn Opened>,
-        mut picture: Picture,
+        picture: Picture,
         replay: Replay,
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
         let in_store = self.config().storage.cold.join(".kbo/replays");
+        replay.run(backup, picture, in_store, target, watch).await
+    }
+}
+
+impl Replay {
+    /// `maps` is the folder for offset maps, unless the request names one.
+    pub(crate) async fn run(
+        self,
+        backup: Arc<dyn Opened>,
+        mut picture: Picture,
+        maps: PathBuf,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Replayed, Error> {
+        let replay = self;
         blocking(move || {
             let reading = Watch {
                 progress: &|_, _| {},
@@ -212,13 +227,11 @@ impl Cluster {
                 now: Timestamp::now().as_millisecond(),
                 report: Replayed::default(),
             };
-            run.run(replay.maps.as_ref().unwrap_or(&in_store))
+            run.run(replay.maps.as_ref().unwrap_or(&maps))
         })
         .await
     }
-}
 
-impl Replay {
     /// Checks what can be checked without a cluster. Returns the topic in the backup.
     ///
     /// # Errors
@@ -302,7 +315,7 @@ impl Replayed {
     }
 }
 
-fn of_kafka(error: NodeError) -> Error {
+pub(crate) fn of_kafka(error: NodeError) -> Error {
     let outcome = match error.kind {
         NodeErrorKind::Interrupted => Outcome::Interrupted,
         _ => Outcome::Failed,

@@ -83,6 +83,30 @@ impl OneNode {
         }
     }
 
+    /// Gives the features the levels of a new cluster of this major and minor version of Kafka. A capture has none of its own.
+    pub fn format_for(&mut self, kafka: (u32, u32)) {
+        const LEVELS: [((u32, u32), &str, i16); 14] = [
+            ((0, 0), VERSION, 7),
+            ((3, 4), VERSION, 8),
+            ((3, 5), VERSION, 11),
+            ((3, 6), VERSION, 14),
+            ((3, 7), VERSION, 19),
+            ((3, 8), VERSION, 20),
+            ((3, 9), VERSION, 21),
+            ((4, 0), VERSION, 25),
+            ((4, 0), "transaction.version", 2),
+            ((4, 0), "group.version", 1),
+            ((4, 1), VERSION, 27),
+            ((4, 2), VERSION, 29),
+            ((4, 2), "share.version", 1),
+            ((4, 2), "streams.version", 1),
+        ];
+        self.features.clear();
+        for (_, name, level) in LEVELS.into_iter().filter(|(since, ..)| *since <= kafka) {
+            self.features.insert(name.to_owned(), level);
+        }
+    }
+
     /// The number of partitions, with those of Kafka's own topics.
     pub fn partitions(&self) -> usize {
         self.topics.values().map(|(_, epochs)| epochs.len()).sum()

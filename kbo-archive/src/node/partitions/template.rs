@@ -58,7 +58,13 @@ impl Template {
     }
 
     /// Adds the partitions of a request from their archive, verified and with their open transactions ended.
-    pub fn unpack(&mut self, request: &StageRequest, source: &mut dyn Read) -> Result<(), Error> {
+    pub fn unpack(
+        &mut self,
+        request: &StageRequest,
+        source: &mut dyn Read,
+        progress: &dyn Fn(u64),
+        cancel: &dyn Fn() -> bool,
+    ) -> Result<(), Error> {
         let mut targets = vec![];
         for partition in &request.partitions {
             if partition.name.topic.contains('/') {
@@ -68,7 +74,7 @@ impl Template {
             fs::create_dir_all(&dir).at("create", &dir)?;
             targets.push(dir);
         }
-        pick(request, &targets, source, &|_| {}, &|| false)?;
+        pick(request, &targets, source, progress, cancel)?;
         request
             .partitions
             .iter()

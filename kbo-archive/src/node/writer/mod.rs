@@ -7,6 +7,7 @@
 mod chunk_sink;
 pub mod chunks;
 mod content;
+pub(crate) mod memory;
 mod notebook;
 mod notes;
 mod packer;

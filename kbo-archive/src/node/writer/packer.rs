@@ -120,6 +120,40 @@ impl<'a, C: EntrySink> Packer<'a, C> {
         Ok(self.found)
     }
 
+    /// Begins a directory whose entries come through [`Self::add`].
+    pub(super) fn begin_dir(&mut self, dir: DirRecord) {
+        self.found.dirs.push(dir);
+        self.found.dir_sizes.push(0);
+    }
+
+    /// Packs an entry whose content is in memory.
+    pub(super) fn add(&mut self, item: Item, mut bytes: &[u8]) -> Result<(), Error> {
+        self.sink.begin(&item)?;
+        if let ItemKind::File { size } = item.kind {
+            self.indexer.begin(&item.path, size);
+            if item.path.ends_with(".log") {
+                let mut verifier = self.verifier(&item.path);
+                verifier.feed_each(bytes, &mut |batch| self.indexer.batch(&batch));
+                self.end_segment(&item.path, verifier);
+            } else {
+                self.indexer.text(bytes);
+            }
+            self.indexer.end();
+            self.found.raw_size += size;
+            self.found
+                .dir_sizes
+                .last_mut()
+                .into_iter()
+                .for_each(|sum| *sum += on_disk(size));
+        }
+        while !bytes.is_empty() {
+            let count = io::Read::read(&mut bytes, self.sink.room()?).map_err(Error::unread)?;
+            self.sink.fill(count);
+        }
+        let sha256 = self.sink.end(&item)?;
+        self.found.list.add(&item.into_record(sha256))
+    }
+
     fn source(&mut self, source: Source) -> Result<(), Error> {
         self.seals = source.layout.seals().exists();
         self.of_companion = source.of_companion;

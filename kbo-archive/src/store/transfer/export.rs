@@ -64,13 +64,13 @@ pub async fn export_to_file(
 }
 
 /// A file that is not whole yet.
-struct Unfinished {
-    file: File,
-    temp: PathBuf,
+pub(in crate::store) struct Unfinished {
+    pub(in crate::store) file: File,
+    pub(in crate::store) temp: PathBuf,
 }
 
 impl Unfinished {
-    fn take_name(&self, path: &Path, force: bool) -> Result<(), StoreError> {
+    pub(in crate::store) fn take_name(&self, path: &Path, force: bool) -> Result<(), StoreError> {
         self.file.sync_all().map_err(failed("write", &self.temp))?;
         // Somebody may have made one meanwhile.
         if !force && fs::symlink_metadata(path).is_ok() {
@@ -89,7 +89,7 @@ fn folder_of(path: &Path) -> &Path {
 }
 
 /// Opens the output for `path`: a new file beside it, or `path` itself if that exists and is not a regular file.
-fn opened(path: &Path, force: bool, need: u64) -> Result<(File, Option<Unfinished>), StoreError> {
+pub(in crate::store) fn opened(path: &Path, force: bool, need: u64) -> Result<(File, Option<Unfinished>), StoreError> {
     match fs::metadata(path) {
         Ok(meta) if meta.is_dir() => return Err(failed("write", path)(io::ErrorKind::IsADirectory.into())),
         Ok(_) if !force => return Err(StoreError::Taken(path.display().to_string())),

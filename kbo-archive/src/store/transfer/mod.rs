@@ -22,10 +22,12 @@ use kbo_core::ports::stream::StreamError;
 
 use crate::format::encoder::Options;
 
+pub(super) use export::{Unfinished, opened};
 pub use export::{export, export_to_file};
 pub(super) use hand::hand_out;
 pub use import::import;
 pub use recode::{recode_into, recode_with_list};
+pub(super) use unpack::locate;
 pub use unpack::{Receiver, unpack};
 
 /// Called with an archive and the number of its bytes transferred so far.

@@ -1,13 +1,16 @@
 //! Reads an exported file. It may come from anywhere, so everything in it must match its manifest. No name in it becomes
 //! a path before it has been checked against the manifest.
 
+use std::collections::HashMap;
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::{Pin, StoreError, Stored};
 use kbo_core::text::counted;
@@ -15,6 +18,7 @@ use sha2::Digest;
 
 use super::Transfer;
 use crate::disk::pipe::{Filler, pipe};
+use crate::disk::section::Section;
 use crate::format::tar::{HeaderError, Item, ItemKind, Reader, padding};
 use crate::store::document::{self, MANIFEST, PIN, SUMS};
 use crate::store::durable::{format, io as failed};
@@ -66,20 +70,59 @@ pub fn unpack(
     receiver: &mut dyn Receiver,
     transfer: &Transfer,
 ) -> Result<(Manifest, Vec<u8>), StoreError> {
+    let mut tar = Tar {
+        reader: reader(from)?,
+        transfer,
+    };
+    let (manifest, text) = tar.manifest(receiver.pin())?;
+    if manifest.format == CAPTURE_FORMAT {
+        return Err(StoreError::Unsupported {
+            path: LABEL.to_owned(),
+            why: document::other_format(manifest.format),
+        });
+    }
+    receiver.begin(&manifest)?;
+    tar.rest(&manifest, &text, |tar, record| tar.archive(record, receiver))?;
+    Ok((manifest, text))
+}
+
+/// An exported file whose archives are not read yet.
+pub(in crate::store) struct Located {
+    pub(in crate::store) manifest: Manifest,
+    pub(in crate::store) text: Vec<u8>,
+    /// Where each archive begins.
+    pub(in crate::store) starts: HashMap<String, u64>,
+}
+
+/// Checks an exported file as [`unpack`] does, but skips the bytes of its archives.
+pub(in crate::store) fn locate(file: &Arc<File>, size: u64) -> Result<Located, StoreError> {
+    let from = |start: u64| {
+        let left = size.checked_sub(start).ok_or_else(|| wrong("truncated"))?;
+        let mut reader = reader(Box::new(Section::new(Arc::clone(file), start, left)))?;
+        reader.position = start;
+        Ok::<_, StoreError>(reader)
+    };
+    let mut tar = Tar {
+        reader: from(0)?,
+        transfer: &Transfer::default(),
+    };
+    let ((manifest, text), mut starts) = (tar.manifest(None)?, HashMap::new());
+    tar.rest(&manifest, &text, |tar, record| {
+        starts.insert(record.name.clone(), tar.reader.position);
+        tar.reader = from(tar.reader.position.saturating_add(record.size))?;
+        tar.padding(record.size)
+    })?;
+    Ok(Located { manifest, text, starts })
+}
+
+fn reader(from: Box<dyn Read + Send>) -> Result<Reader, StoreError> {
     let (filler, drain) = pipe();
     // A separate thread, so that reading and writing overlap. It ends with the file, or when the receiver is done.
     let reading = thread::Builder::new().name("kbo-import".to_owned());
     reading
         .spawn(move || fill(from, &filler))
         .map_err(failed("start a thread to read", Path::new(LABEL)))?;
-    let mut tar = Tar {
-        reader: Reader::new(drain),
-        transfer,
-    };
-    let (manifest, text) = tar.manifest(receiver)?;
-    receiver.begin(&manifest)?;
-    tar.rest(&manifest, Sha256(sha2::Sha256::digest(&text).into()), receiver)?;
-    Ok((manifest, text))
+    Ok(Reader::new(drain))
 }
 
 const LABEL: &str = "the imported file";
@@ -131,13 +174,13 @@ impl Tar<'_> {
         }
     }
 
-    fn manifest(&mut self, receiver: &mut dyn Receiver) -> Result<(Manifest, Vec<u8>), StoreError> {
+    fn manifest(&mut self, pin: Option<&mut Option<Pin>>) -> Result<(Manifest, Vec<u8>), StoreError> {
         let empty = || wrong("contains no backup");
         let mut first = self.next()?.ok_or_else(empty)?;
         if first.name == PIN {
             let exported = sealed::unseal::<Pin>(&self.small(&first, LONGEST_PIN)?);
             let name = exported.map_err(|why| wrong(format!("{PIN}: {why}")))?.name;
-            if let Some(pin) = receiver.pin().filter(|_| name.is_some()) {
+            if let Some(pin) = pin.filter(|_| name.is_some()) {
                 let (reason, by) = pin.take().map(|own| (own.reason, own.by)).unwrap_or_default();
                 *pin = Some(Pin {
                     reason,
@@ -156,13 +199,19 @@ impl Tar<'_> {
         }
         let text = self.small(&first, MAX_MANIFEST)?;
         let refused = |why| wrong(format!("{MANIFEST}: {why}"));
-        let manifest = document::parse_manifest(&text, &first.id).map_err(refused)?;
+        let manifest = document::parse_exported(&text, &first.id).map_err(refused)?;
         document::of_files(&manifest).map_err(refused)?;
         Ok((manifest, text))
     }
 
     /// Reads everything after the manifest. Each file must occur exactly once, and nothing else may.
-    fn rest(&mut self, manifest: &Manifest, sha256: Sha256, receiver: &mut dyn Receiver) -> Result<(), StoreError> {
+    fn rest(
+        &mut self,
+        manifest: &Manifest,
+        text: &[u8],
+        mut take: impl FnMut(&mut Self, &ArchiveRecord) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let sha256 = Sha256(sha2::Sha256::digest(text).into());
         let mut awaited: Vec<&ArchiveRecord> = manifest.archives.iter().collect();
         let mut summed = false;
         while let Some(entry) = self.next()? {
@@ -184,7 +233,15 @@ impl Tar<'_> {
             let Some(at) = awaited.iter().position(|archive| &archive.name == name) else {
                 return Err(wrong(format!("`{name}` is not in the manifest, or occurs twice")));
             };
-            self.archive(awaited.swap_remove(at), &entry, receiver)?;
+            let record = awaited.swap_remove(at);
+            if entry.size != record.size {
+                return Err(wrong(format!(
+                    "{name} has {}, but the manifest records {}",
+                    counted(entry.size, "byte"),
+                    record.size
+                )));
+            }
+            take(self, record)?;
         }
         if let Some(missing) = awaited.first() {
             return Err(wrong(format!("{} is missing", missing.name)));
@@ -198,20 +255,8 @@ impl Tar<'_> {
         }
     }
 
-    fn archive(
-        &mut self,
-        record: &ArchiveRecord,
-        entry: &Entry,
-        receiver: &mut dyn Receiver,
-    ) -> Result<(), StoreError> {
+    fn archive(&mut self, record: &ArchiveRecord, receiver: &mut dyn Receiver) -> Result<(), StoreError> {
         let name = &record.name;
-        if entry.size != record.size {
-            return Err(wrong(format!(
-                "{name} has {}, but the manifest records {}",
-                counted(entry.size, "byte"),
-                record.size
-            )));
-        }
         receiver.archive(record)?;
         let mut done = 0;
         while done < record.size {

@@ -8,12 +8,8 @@ const MOMENT: Duration = Duration::from_millis(20);
 
 fn wish(idle: Duration) -> Wish {
     Wish {
-        prefix: String::new(),
         idle,
-        keep: false,
-        is_last: false,
-        lets_expire: false,
-        patience: HOUR,
+        ..Wish::default()
     }
 }
 
@@ -79,7 +75,7 @@ fn a_connected_client_keeps_its_branch() {
     let mut registry = registry([("idle", wish(MOMENT)), ("used", wish(MOMENT))]);
     let (kafka, gate) = (
         TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
-        &registry.branches["used"].server.gate,
+        &registry.branches["used"].server.gates[0],
     );
     assert!(gate.open(kafka.local_addr().unwrap(), || ()).unwrap());
     let client = TcpStream::connect(gate.address()).unwrap();

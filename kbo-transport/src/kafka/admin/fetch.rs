@@ -35,6 +35,16 @@ pub(crate) struct Fetched {
 impl Broker {
     /// Fetches without waiting for new records. Followers answer too (KIP-392).
     pub(in crate::kafka) fn fetch(&mut self, name: &PartitionName, fetch: Fetch) -> Result<Fetched, ClientError> {
+        let (code, fetched) = self.fetch_with_code(name, fetch)?;
+        self.check("Fetch", code, "").map(|()| fetched)
+    }
+
+    /// The same, with the partition's error code.
+    pub(in crate::kafka) fn fetch_with_code(
+        &mut self,
+        name: &PartitionName,
+        fetch: Fetch,
+    ) -> Result<(i16, Fetched), ClientError> {
         let asked = FetchPartition::default()
             .with_partition(name.number)
             .with_fetch_offset(fetch.offset)
@@ -42,7 +52,10 @@ impl Broker {
         let asked = FetchTopic::default()
             .with_topic(topic_name(&name.topic))
             .with_partitions(vec![asked]);
-        let request = FetchRequest::default().with_isolation_level(fetch.read_committed.into());
+        // No bytes are awaited, so this time is only for segments in tiered storage.
+        let request = FetchRequest::default()
+            .with_max_wait_ms(10_000)
+            .with_isolation_level(fetch.read_committed.into());
         let (code, mut fetched) = self.call(&request.with_topics(vec![asked]), |r, _| {
             let (code, _session) = (r.i16()?, r.i32()?);
             let fetched = partitions(r, |r| {
@@ -63,9 +76,8 @@ impl Broker {
             Ok((code, fetched))
         })?;
         self.check("Fetch", code, "")?;
-        let (code, fetched) = fetched
+        fetched
             .remove(name)
-            .ok_or_else(|| ClientError::NotYet("a quota holds the answer back".to_owned()))?;
-        self.check("Fetch", code, "").map(|()| fetched)
+            .ok_or_else(|| ClientError::NotYet("a quota holds the answer back".to_owned()))
     }
 }

@@ -65,7 +65,7 @@ fn commit_request(group: &str, positions: &Positions) -> OffsetCommitRequest {
 
 impl Broker {
     /// Name, state and type of the groups that this broker coordinates. The type is in lower case, and empty before Kafka 3.8.
-    fn listed(&mut self) -> Result<Vec<(String, String, String)>, ClientError> {
+    pub(in crate::kafka) fn listed(&mut self) -> Result<Vec<(String, String, String)>, ClientError> {
         let (code, listed) = self.call(&ListGroupsRequest::default(), |r, version| {
             let code = r.i16()?;
             let groups = structs(r, |r| {

@@ -30,7 +30,7 @@ use crate::kafka::wire::Malformed;
 /// How long the controller may take, in milliseconds: less than the connection has.
 const TIMEOUT: i32 = 8000;
 /// The replica id in ListOffsets. Only the leader answers a consumer; every replica answers a debugger.
-pub(super) const CONSUMER: i32 = -1;
+pub(in crate::kafka) const CONSUMER: i32 = -1;
 pub(in crate::kafka) const DEBUGGER: i32 = -2;
 /// The types of resources that have a configuration.
 pub(in crate::kafka) const TOPIC: i8 = 2;
@@ -59,15 +59,23 @@ impl Broker {
     }
 
     /// The same, with the error code of each topic that the broker refuses to describe.
-    pub(super) fn metadata_with_errors(
+    pub(in crate::kafka) fn metadata_with_errors(
         &mut self,
         topics: &[String],
     ) -> Result<(ClusterMetadata, Vec<(String, i16)>), ClientError> {
         let topics = topics
             .iter()
             .map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+        self.metadata_of(Some(topics.collect()))
+    }
+
+    /// The same for all topics that the principal may describe, if none are named.
+    pub(in crate::kafka) fn metadata_of(
+        &mut self,
+        topics: Option<Vec<MetadataRequestTopic>>,
+    ) -> Result<(ClusterMetadata, Vec<(String, i16)>), ClientError> {
         let request = MetadataRequest::default()
-            .with_topics(Some(topics.collect()))
+            .with_topics(topics)
             .with_allow_auto_topic_creation(false);
         let (brokers, id, answered) = self.call(&request, |r, version| {
             if version < 10 {

@@ -8,6 +8,7 @@ mod entrances;
 mod logs;
 #[cfg_attr(not(feature = "librdkafka"), path = "no_producer.rs")]
 mod producer;
+mod reader;
 #[cfg(test)]
 #[cfg(feature = "librdkafka")]
 mod tests;
@@ -27,6 +28,8 @@ pub use entrances::entrances_at;
 pub(crate) use entrances::of_broker;
 pub use logs::Edge;
 pub use producer::Producer;
+#[doc(hidden)]
+pub use reader::{Answer, ClusterReader, Groups};
 pub use topics::{NewTopic, Settings};
 
 use super::admin::Broker;
@@ -52,6 +55,8 @@ pub struct Remote {
     /// `host:port` of every broker.
     brokers: Vec<String>,
     cancel: Cancel,
+    /// The hint for a request that is not authorised.
+    acls: &'static str,
 }
 
 /// A topic of a running cluster.
@@ -100,6 +105,10 @@ impl Remote {
     /// Fails with the address and the reason.
     pub fn enter(entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
         Producer::check_built_in()?;
+        Self::enter_for(REPLAY_ACLS, entrance, cancel)
+    }
+
+    fn enter_for(acls: &'static str, entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
         let tls = entrance.tls.as_ref().map(|trust| {
             Tls::new(&KafkaAccess {
                 ca_pem: trust.authorities.clone(),
@@ -115,6 +124,7 @@ impl Remote {
             brokers: vec![entrance.address.clone()],
             entrance,
             cancel,
+            acls,
         };
         remote.introduce().map_err(given_up)?;
         Ok(remote)
@@ -253,7 +263,7 @@ impl Remote {
                 deadline: Instant::now() + REQUEST,
                 node_id: None,
             };
-            match Broker::connect(&attempt, REPLAY_ACLS) {
+            match Broker::connect(&attempt, self.acls) {
                 Err(error @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = error,
                 ended => return ended,
             }

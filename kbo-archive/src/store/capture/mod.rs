@@ -1,0 +1,180 @@
+//! Writes a capture: what a client has read of a cluster, as the export of one node that never ran.
+//!
+//! Its manifest has the format 4, which no store takes, and one archive of data. `log_dir` says what is in there. The manifest must come
+//! first in the file, and is known last. So the archive begins at a fixed place, and the manifest is filled up with line feeds. Until it is
+//! written, the file begins with zeros, and no reader takes it for a backup.
+
+mod log_dir;
+
+use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use kbo_core::ids::{BackupId, InvalidId};
+use kbo_core::inventory::{Dataset, Role};
+use kbo_core::manifest::{ArchiveRecord, BackupKind, CAPTURE_FORMAT, Consistency, Manifest, NodeRecord};
+use kbo_core::ports::store::StoreError;
+use kbo_core::ports::whole::{MANIFEST, SUMS, checksums};
+
+use super::document::print_manifest;
+use super::durable::{format, io as failed};
+use super::transfer::{Unfinished, opened};
+use crate::disk::hash;
+use crate::error::Error;
+use crate::format::tar::{BLOCK, Item, ItemKind, padding};
+use crate::node::writer::memory;
+pub use log_dir::{LogDir, PartitionLog};
+
+/// Where the archive begins.
+const HEAD: usize = 8 << 10;
+
+/// A capture that is not whole yet. Dropping it leaves nothing.
+pub struct CaptureFile {
+    unfinished: Unfinished,
+    path: PathBuf,
+    force: bool,
+}
+
+impl CaptureFile {
+    /// Fails with [`StoreError::Taken`] if the file exists, unless `force` is set. Even then it stays until the new one is whole.
+    pub fn create(path: &Path, force: bool) -> Result<Self, StoreError> {
+        let irregular = || StoreError::Unsupported {
+            path: path.display().to_string(),
+            why: "a capture needs a regular file".to_owned(),
+        };
+        if path.metadata().is_ok_and(|meta| !meta.is_file()) {
+            return Err(irregular());
+        }
+        let unfinished = opened(path, force, 0)?.1.ok_or_else(irregular)?;
+        Ok(Self {
+            unfinished,
+            path: path.to_owned(),
+            force,
+        })
+    }
+
+    /// Writes what `fill` puts into the log dir, and gives the file its name. Returns its manifest and its size.
+    pub fn write<E: From<Error> + From<StoreError>>(
+        self,
+        begun: Timestamp,
+        fill: impl FnOnce(&mut LogDir<'_, '_>) -> Result<(), E>,
+    ) -> Result<(Manifest, u64), E> {
+        let (Unfinished { file, temp }, path) = (&self.unfinished, &self.path);
+        let (mut file, cluster) = (file, log_dir::derived_id(&format!("{begun}")));
+        file.seek(SeekFrom::Start(HEAD as u64)).map_err(failed("write", path))?;
+        let mut manifest =
+            manifest(begun, &log_dir::id_text(cluster)).map_err(|error| format(path, error.to_string()))?;
+        let report = memory::write::<E>(&mut file, &temp.with_extension("list"), begun, |entries| {
+            let mut dir = LogDir::new(entries, cluster, begun);
+            fill(&mut dir)?;
+            Ok(dir.finish()?)
+        })?;
+        if let Some(damage) = report.damage.first() {
+            return Err(Error::Damaged(format!("the cluster has served damaged records: {damage}")).into());
+        }
+        let node = manifest.nodes[0].name.clone();
+        manifest.archives.push(ArchiveRecord {
+            name: ArchiveRecord::file_name(&node, Dataset::Data),
+            node,
+            dataset: Dataset::Data,
+            size: report.size,
+            sha256: report.sha256,
+            hashed: report.hashed,
+            raw_size: report.raw_size,
+            dirs: report.dirs,
+            dir_sizes: report.dir_sizes,
+            entries: report.entries,
+            list: Some(report.list),
+        });
+        let mut finish = || {
+            file.write_all(&vec![0; padding(report.size) + 2 * BLOCK])?;
+            file.write_all_at(&head(&manifest)?, 0)?;
+            file.stream_position()
+        };
+        let size = finish().map_err(failed("write", path))?;
+        self.unfinished.take_name(path, self.force)?;
+        Ok((manifest, size))
+    }
+}
+
+impl Drop for CaptureFile {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.unfinished.temp);
+    }
+}
+
+fn manifest(begun: Timestamp, cluster: &str) -> Result<Manifest, InvalidId> {
+    let node = NodeRecord {
+        name: "capture".parse()?,
+        role: Role::Combined,
+        node_id: Some(1),
+        container: None,
+        kafka_version: None,
+        clean_stop: None,
+        degraded: false,
+        left_out: vec![],
+    };
+    Ok(Manifest {
+        format: CAPTURE_FORMAT,
+        id: BackupId::at(begun),
+        kind: BackupKind::Data,
+        cluster: "capture".parse()?,
+        cluster_id: Some(cluster.parse()?),
+        lineage: None,
+        kbo_version: env!("CARGO_PKG_VERSION").to_owned(),
+        created: begun,
+        committed: begun,
+        window: None,
+        consistency: Consistency::default(),
+        caveats: vec![
+            "a client has read the partitions one after the other, so they are not of one instant".to_owned(),
+        ],
+        damage: Some(vec![]),
+        degraded: vec![],
+        holds: vec![],
+        nodes: vec![node],
+        companions: vec![],
+        archives: vec![],
+    })
+}
+
+/// All of the tar before the bytes of its archive.
+fn head(manifest: &Manifest) -> io::Result<Vec<u8>> {
+    let (id, archive) = (&manifest.id, &manifest.archives[0]);
+    let header = |path: String, kind, mode| {
+        Item {
+            path,
+            kind,
+            mode,
+            uid: 0,
+            gid: 0,
+            mtime: id.time(),
+        }
+        .header()
+    };
+    let file = |name: &str, size: u64| header(format!("{id}/{name}"), ItemKind::File { size }, 0o644);
+    let with = |text: &[u8]| {
+        let (sums, mut bytes) = (
+            checksums(manifest, hash::of(text)),
+            header(id.to_string(), ItemKind::Dir, 0o755),
+        );
+        for (name, content) in [(MANIFEST, text), (SUMS, sums.as_bytes())] {
+            bytes.extend(
+                [
+                    &file(name, content.len() as u64),
+                    content,
+                    &vec![0; padding(content.len() as u64)],
+                ]
+                .concat(),
+            );
+        }
+        [bytes, file(&archive.name, archive.size)].concat()
+    };
+    let mut text = print_manifest(manifest)?;
+    let room = HEAD
+        .checked_sub(with(&text).len())
+        .ok_or_else(|| io::Error::other("the manifest is too long"))?;
+    text.resize(text.len() + room, b'\n');
+    Ok(with(&text))
+}

@@ -1,0 +1,53 @@
+//! Arguments of `kbo capture`.
+
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::Time;
+
+#[derive(Debug, Args)]
+pub(crate) struct CaptureArgs {
+    /// The seed file to write
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Brokers of the cluster, with commas between them
+    #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = super::topics::address)]
+    pub(crate) bootstrap: Vec<String>,
+    /// Client properties with TLS and SASL, as for Kafka's own tools
+    #[arg(long, value_name = "FILE")]
+    pub(crate) command_config: Option<PathBuf>,
+    /// A topic, or a regular expression for whole names; repeat it for more [default: all]
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) topic: Vec<String>,
+    /// Begin at this time, except in compacted topics: 2026-11-22T03:00:00Z, 2h, yesterday
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<Time>,
+    /// Take only the last N offsets of each partition, except in compacted topics
+    #[arg(long, value_name = "N")]
+    pub(crate) last: Option<u64>,
+    /// Read at most so much in a second, such as 500K or 20M
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    pub(crate) rate: Option<NonZeroU64>,
+    /// Replace the file if it exists
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+fn rate(text: &str) -> Result<NonZeroU64, &'static str> {
+    let text = text.trim_end_matches("/s").to_ascii_uppercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let power = ["", "K", "M", "G"]
+        .iter()
+        .position(|known| *known == unit.trim().trim_end_matches(['I', 'B']));
+    let bytes = number
+        .parse::<u64>()
+        .ok()
+        .zip(power)
+        .map(|(number, power)| number.saturating_mul(1 << (10 * power)));
+    bytes
+        .filter(|bytes| *bytes >= 1024)
+        .and_then(NonZeroU64::new)
+        .ok_or("write a whole number with K, M or G, such as 20M")
+}
