@@ -37,6 +37,7 @@ const SEAT: &str = r#"
 useradd -m -s /bin/bash -u 1700 -G docker me
 echo 'me ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/me
 docker tag "$0" apache/kafka
+docker tag "$0" apache/kafka:4.4.0
 ssh-keygen -A; systemctl start ssh
 runuser -u me -- ssh-keygen -q -t ed25519 -N '' -C me -f ~me/.ssh/id_ed25519
 install -D -m 600 ~me/.ssh/id_ed25519.pub ~root/.ssh/authorized_keys

@@ -3,6 +3,7 @@
 mod addresses;
 mod likeness;
 mod owners;
+mod stacks;
 mod suites;
 
 use std::net::TcpStream;
@@ -49,6 +50,9 @@ pub(super) const CASES: &[Case] = &[
     Case::new("branches_get_a_jvm_each_if_they_cannot_share_one", unshared).long(),
     Case::new("branches_serve_the_test_suites_of_the_manual", suites::of_the_manual).long(),
     Case::new("branches_as_images_serve_testcontainers", suites::testcontainers).long(),
+    Case::new("branches_of_files_keep_a_fixed_address", stacks::fixed_address).long(),
+    Case::new("branches_of_files_serve_a_connect_worker", stacks::connect).long(),
+    Case::new("branches_of_files_work_over_tcp_for_each_folder", stacks::over_tcp).long(),
 ];
 
 const SOON: Duration = Duration::from_secs(60);
