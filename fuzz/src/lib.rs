@@ -46,8 +46,10 @@ use kbo_transport::kafka::{Endpoint, NodeKafkaConfig, decode_answers, parse_prop
 
 use sha2::Digest;
 
+pub use exported::export;
 use seeds::Sound;
 
+mod exported;
 pub mod seeds;
 
 /// A target: its name, the function to run on some bytes, and valid inputs as seeds.
@@ -58,6 +60,7 @@ pub const TARGETS: &[Target] = &[
     ("archive", archive, seeds::archive),
     ("checkpoint", checkpoint, seeds::checkpoint),
     ("configuration", configuration, seeds::configuration),
+    ("export", export, seeds::export),
     ("frame", frame, seeds::frame),
     ("import_config", import_config, seeds::import_config),
     ("jaas", jaas, seeds::jaas),

@@ -1,11 +1,14 @@
 //! Valid inputs for the parsers. Changes to these get further than random data.
 
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use kbo_archive::format::chunked::{Chunk, MAGIC, Writer, compress};
 use kbo_archive::format::file_list;
 use kbo_archive::format::repack::{Item, ItemKind};
+use kbo_archive::store::OpenBackup;
+use kbo_archive::store::capture::CaptureFile;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Manifest, Sha256};
 use kbo_transport::agent::proto::{Frame, Hello, encode};
@@ -153,6 +156,40 @@ role = "broker"
 host = "10.0.0.2"
 "#;
     vec![text.into()]
+}
+
+/// Backups of format 1 and of a real node, and a capture: each as a file, and as the parts from which the target forges one.
+pub fn export() -> Vec<Vec<u8>> {
+    let stored = |folder: &str| {
+        let file = |name: &str| golden(&format!("../../../../../../../../{folder}/{name}"));
+        let mut parts = file("manifest.json");
+        let manifest: Manifest = serde_json::from_slice(&parts).expect("the golden manifest");
+        parts.push(0);
+        parts.extend(manifest.archives.iter().flat_map(|archive| file(&archive.name)));
+        [crate::exported::forged(&parts).expect("the golden backup"), parts]
+    };
+    [
+        stored("v1/store/cluster/rotated/2026/11/22/20261122T030000Z"),
+        stored("0.4/store/cluster/pinned/2027/01/01/20270101T203216Z"),
+        capture().expect("a temporary capture"),
+    ]
+    .concat()
+}
+
+fn capture() -> Result<[Vec<u8>; 2], Box<dyn std::error::Error>> {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path().join("seed.tar");
+    let (manifest, _) = CaptureFile::create(&path, false)?.write::<kbo::Error>(set_time(), |dir| {
+        dir.topic("orders", [7; 16], Default::default());
+        let mut log = dir.partition(0, 1..1000)?;
+        log.append(&topics()[0])?;
+        Ok(log.finish()?)
+    })?;
+    let (backup, mut parts) = (OpenBackup::of_file(&path)?, serde_json::to_vec(&manifest)?);
+    parts.push(0);
+    let mut archive = backup.archives().archive(&manifest.archives[0])?;
+    archive.read_to_end(&mut parts)?;
+    Ok([std::fs::read(&path)?, parts])
 }
 
 /// Frames of several types.

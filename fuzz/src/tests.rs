@@ -107,6 +107,10 @@ fn the_seeds_are_understood() {
     for manifest in seeds::manifest() {
         serde_json::from_slice::<Manifest>(&manifest).unwrap();
     }
+    for (number, seed) in seeds::export().into_iter().enumerate() {
+        let file = crate::exported::forged(&seed).unwrap_or(seed);
+        assert!(crate::exported::read(&file), "export {number}");
+    }
     let [index, tree, snapshot, pack] = seeds::repository().try_into().unwrap();
     serde_json::from_slice::<kbo_repository::IndexFile>(&index).unwrap();
     serde_json::from_slice::<kbo_repository::Tree>(&tree).unwrap();

@@ -161,6 +161,7 @@ mod tests {
             "bench --instant",
             "bench --restores",
             "bench --branch",
+            "bench --capture",
             "bench repository",
             "bench bucket",
             "bench load",

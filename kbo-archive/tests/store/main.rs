@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod bits;
 #[cfg(test)]
+mod capture;
+#[cfg(test)]
 mod conforming;
 #[cfg(test)]
 mod deep;

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::golden::{NEWEST, copy, scratch, stage_one};
 use crate::sample::{id, put};
 
-const WATCH: Watch<'static> = Watch {
+pub(crate) const WATCH: Watch<'static> = Watch {
     progress: &|_, _| {},
     cancel: &|| false,
 };
@@ -64,7 +64,7 @@ fn specs(dataset: Dataset, count: usize, node: &Path) -> Vec<DirSpec> {
     (0..count).map(spec).collect()
 }
 
-fn read(backup: &dyn Opened, picture: &Picture, chosen: &Chosen) -> Vec<(i32, i64, Option<Vec<u8>>)> {
+pub(crate) fn read(backup: &dyn Opened, picture: &Picture, chosen: &Chosen) -> Vec<(i32, i64, Option<Vec<u8>>)> {
     let mut records = vec![];
     let mut take = |partition: i32, record: &kbo_archive::topics::Record<'_>| {
         records.push((partition, record.offset, record.key.map(<[u8]>::to_vec)));
@@ -74,7 +74,7 @@ fn read(backup: &dyn Opened, picture: &Picture, chosen: &Chosen) -> Vec<(i32, i6
     records
 }
 
-fn all_of(topic: &str) -> Chosen {
+pub(crate) fn all_of(topic: &str) -> Chosen {
     Chosen {
         topic: topic.to_owned(),
         partition: None,

@@ -328,6 +328,7 @@ fn the_first_line_names_a_broker_that_is_no_kafka_with_kraft_and_no_other_cluste
             let said = String::from_utf8_lossy(&output.stderr);
             assert_eq!(output.status.code(), Some(2), "{said}");
             assert!(said.lines().next().unwrap().contains(cause), "{said}");
+            assert!(said.contains("kbo capture"), "{said}");
             assert!(
                 said.contains("apache/kafka") && !said.contains("--compose") && !said.contains("up -d"),
                 "{said}"

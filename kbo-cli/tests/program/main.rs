@@ -32,6 +32,7 @@ mod retention;
 mod schedule;
 mod scripts;
 mod second;
+mod seeds;
 mod setup;
 mod ssh;
 mod store_process;

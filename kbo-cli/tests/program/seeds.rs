@@ -1,0 +1,128 @@
+//! Exports and captures in the place of a backup, without any node or engine.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::scene::{ID, Scene};
+
+/// The backups of the cluster in the golden store of format 2.
+const OLDER: &str = "20261123T030000Z";
+const NEWEST: &str = "20261124T030000Z";
+
+/// kbo in the scene's folder, where it finds kbo.toml as long as that exists.
+fn kbo(scene: &Scene, line: &str) -> Command {
+    let mut command = scene.command(&Vec::from_iter(line.split(' ')));
+    let engine = format!("unix://{}/no.sock", scene.temp.path().display());
+    command.env_remove("KBO_CONFIG").env("KBO_DOCKER_HOST", engine);
+    command.current_dir(&scene.temp);
+    command
+}
+
+#[track_caller]
+fn done(scene: &Scene, line: &str) -> Value {
+    let output = kbo(scene, line).arg("--json").output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn says(scene: &Scene, line: &str, code: i32, expected: &str) {
+    let output = kbo(scene, line).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{line}: {said}");
+    assert!(said.contains(expected), "{line}: {said}");
+}
+
+fn remove_configuration_and_store(scene: &Scene) {
+    fs::remove_file(scene.temp.path().join("kbo.toml")).unwrap();
+    fs::remove_dir_all(scene.store()).unwrap();
+}
+
+/// `seed.tar` is what kbo has captured of a real Kafka.
+fn with_capture() -> Scene {
+    let scene = Scene::new();
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kbo-archive/testdata/v4/capture.tar");
+    fs::copy(golden, scene.temp.path().join("seed.tar")).unwrap();
+    scene
+}
+
+#[test]
+fn an_export_shows_without_a_configuration_what_its_backup_does() {
+    for (format, id) in [("v1", ID), ("v2", NEWEST)] {
+        let scene = Scene::of(format);
+        let shown = |backup: &str| {
+            let lines = [
+                format!("topics {backup} --groups --partitions"),
+                format!("cat {backup} orders"),
+            ];
+            lines.map(|line| done(&scene, &line)["data"].clone())
+        };
+        let expected = shown(id);
+        done(&scene, &format!("export {id} seed.tar"));
+        remove_configuration_and_store(&scene);
+        assert_eq!(shown("seed.tar"), expected, "{format}");
+        says(&scene, "verify seed.tar", 0, "seed.tar is intact: 4 archives");
+        says(&scene, "topics other.tar", 2, "cannot open other.tar");
+    }
+}
+
+#[test]
+fn a_flipped_byte_in_an_export_is_damage() {
+    let scene = Scene::of("v2");
+    done(&scene, &format!("export {NEWEST} seed.tar"));
+    let backup = scene.store().join("cluster/rotated/2026/11/24").join(NEWEST);
+    let path = scene.temp.path().join("seed.tar");
+    let sound = fs::read(&path).unwrap();
+    for name in ["manifest.json", "kafka-1.data.tar.zst"] {
+        let (part, mut bytes) = (fs::read(backup.join(name)).unwrap(), sound.clone());
+        let start = sound.windows(part.len()).position(|found| found == part).unwrap();
+        bytes[start + part.len() / 2] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        // This backup has no index, so each of these reads all its data.
+        for line in ["verify seed.tar", "topics seed.tar", "cat seed.tar orders"] {
+            says(&scene, line, 5, name);
+        }
+    }
+}
+
+#[test]
+fn the_name_of_a_backup_wins_over_a_file_and_a_path_is_the_file() {
+    let scene = Scene::of("v2");
+    done(&scene, &format!("export {OLDER} seeded"));
+    assert_eq!(done(&scene, "topics seeded")["id"], OLDER);
+    done(&scene, &format!("pin {NEWEST} --name seeded"));
+    assert_eq!(done(&scene, "topics seeded")["id"], NEWEST);
+    assert_eq!(done(&scene, "topics ./seeded")["id"], OLDER);
+    says(&scene, "restore ./seeded --yes", 2, "kbo import");
+}
+
+#[test]
+fn the_golden_capture_has_its_records_and_its_group() {
+    let scene = with_capture();
+    remove_configuration_and_store(&scene);
+    says(&scene, "verify seed.tar --deep", 0, "seed.tar is intact");
+    let columns = |rows: &Value, keys: [&str; 3]| {
+        let rows = rows.as_array().unwrap().iter();
+        Vec::from_iter(rows.map(|row| json!(keys.map(|key| row[key].clone()))))
+    };
+    let listed = done(&scene, "topics seed.tar --groups");
+    let topics = columns(&listed["data"]["topics"], ["name", "partition_count", "offsets"]);
+    assert_eq!(topics, [json!(["orders", 1, 10])]);
+    let groups = columns(&listed["data"]["groups"], ["group", "offset", "end"]);
+    assert_eq!(groups, [json!(["billing", 4, 10])]);
+    let printed = done(&scene, "cat seed.tar orders");
+    let records = columns(&printed["data"]["records"], ["offset", "key", "value"]);
+    let expected = (1..=10_i64).map(|id| json!([id - 1, id.to_string(), format!(r#"{{"id":{id}}}"#)]));
+    assert_eq!(records, Vec::from_iter(expected));
+}
+
+#[test]
+fn a_capture_is_neither_imported_nor_restored() {
+    let scene = with_capture();
+    says(&scene, "import seed.tar", 2, "kbo replay");
+    says(&scene, "restore seed.tar --yes", 2, "kbo replay");
+    assert_eq!(done(&scene, "list")["data"].as_array().unwrap().len(), 1);
+}
