@@ -138,6 +138,7 @@ public final class LabClient {
             case "configure" -> configure();
             case "hurry-cleaner" -> hurryCleaner();
             case "quorum" -> quorum();
+            case "leader" -> leader();
             case "trim" -> trim();
             case "raise-epochs" -> raiseEpochs();
             case "move" -> move();
@@ -145,6 +146,7 @@ public final class LabClient {
             case "share" -> share();
             case "read-group" -> readGroup();
             case "open-transaction" -> openTransaction();
+            case "interleave" -> interleave();
             case "decide-transaction" -> decideTransaction();
             case "many-headers" -> manyHeaders();
             case "allow" -> allow();
@@ -292,6 +294,14 @@ public final class LabClient {
     private void quorum() throws Exception {
         try (Admin admin = admin()) {
             print(Map.of("leader", admin.describeMetadataQuorum().quorumInfo().get().leaderId()));
+        }
+    }
+
+    /** Prints the node.id of the leader of partition 0. */
+    private void leader() throws Exception {
+        try (Admin admin = admin()) {
+            TopicDescription topic = admin.describeTopics(List.of(text("topic"))).allTopicNames().get().get(text("topic"));
+            print(Map.of("leader", topic.partitions().get(0).leader().id()));
         }
     }
 
@@ -608,6 +618,11 @@ public final class LabClient {
 
     /** Writes records in a transaction that only release aborts. It has the transactional.id of produce. */
     private void openTransaction() throws Exception {
+        holdTransaction();
+        print(Map.of("open", text("topic")));
+    }
+
+    private void holdTransaction() throws Exception {
         Properties config = probeConfig();
         config.put("transactional.id", "lab-" + text("topic") + "-1");
         config.put("transaction.timeout.ms", "900000");
@@ -615,11 +630,35 @@ public final class LabClient {
         HELD.add(producer::abortTransaction);
         HELD.add(producer);
         producer.initTransactions();
+        beginWithRecords(producer);
+    }
+
+    private void beginWithRecords(KafkaProducer<byte[], byte[]> producer) throws Exception {
         producer.beginTransaction();
         for (int number = 0; number < 20; number++) {
             producer.send(new ProducerRecord<>(text("topic"), 0, null, numbered(number))).get();
         }
-        print(Map.of("open", text("topic")));
+    }
+
+    /**
+     * Commits two transactions of 20 records, and aborts one. That of open-transaction begins inside the first, whose marker so lies behind
+     * the last stable offset. The aborted one comes last, because it cannot begin before the markers of the others are written.
+     */
+    private void interleave() throws Exception {
+        Properties config = probeConfig();
+        config.put("transactional.id", "lab-" + text("topic") + "-interleaved");
+        try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config)) {
+            producer.initTransactions();
+            beginWithRecords(producer);
+            holdTransaction();
+            HELD.add(() -> waitForMarkers(text("topic")));
+            producer.commitTransaction();
+            beginWithRecords(producer);
+            producer.commitTransaction();
+            beginWithRecords(producer);
+            producer.abortTransaction();
+        }
+        print(Map.of("interleaved", text("topic")));
     }
 
     /** Commits 20 records in a topic that refuses the marker: the commit is decided, and stays so until its coordinator restarts. */
@@ -658,12 +697,14 @@ public final class LabClient {
         print(Map.of("written", text("topic")));
     }
 
-    /** Allows clients without a login only these --operations on the topics whose names begin with --prefix. */
+    /** Allows a --user, or clients without a login, only these --operations on the topics or --groups whose names begin with --prefix. */
     private void allow() throws Exception {
-        ResourcePattern topics = new ResourcePattern(ResourceType.TOPIC, text("prefix"), PatternType.PREFIXED);
+        ResourceType type = options.containsKey("groups") ? ResourceType.GROUP : ResourceType.TOPIC;
+        String user = "User:" + text("user", "ANONYMOUS");
+        ResourcePattern resources = new ResourcePattern(type, text("prefix"), PatternType.PREFIXED);
         try (Admin admin = admin()) {
-            admin.createAcls(options.get("operations").stream().map(name -> new AclBinding(topics,
-                new AccessControlEntry("User:ANONYMOUS", "*", AclOperation.fromString(name), AclPermissionType.ALLOW))).toList()).all().get();
+            admin.createAcls(options.get("operations").stream().map(name -> new AclBinding(resources,
+                new AccessControlEntry(user, "*", AclOperation.fromString(name), AclPermissionType.ALLOW))).toList()).all().get();
         }
         print(Map.of("allowed", text("prefix")));
     }

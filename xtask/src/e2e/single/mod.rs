@@ -3,6 +3,7 @@
 mod applications;
 mod basics;
 mod branches;
+mod captures;
 mod disasters;
 mod displaced;
 mod doubts;
@@ -64,6 +65,7 @@ pub(super) fn cases() -> Vec<Case> {
         trio::CASES,
         records::CASES,
         branches::CASES,
+        captures::CASES,
         rewind::CASES,
         increments::CASES,
         reset::CASES,

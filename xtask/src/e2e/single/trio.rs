@@ -29,17 +29,25 @@ pub(super) const CASES: &[Case] = &[
 const ROUNDS: &str = "LAB_STOPS";
 
 /// A Compose project with the nodes 1 to 3. Node 3 stops first, and the others together.
-struct Trio<'a> {
+pub(super) struct Trio<'a> {
     project: Project<'a>,
-    bootstrap: String,
+    pub(super) bootstrap: String,
     client: Served,
 }
 
 impl<'a> Trio<'a> {
+    pub(super) fn ip(scene: &Scene, id: u32) -> String {
+        format!("{}.1{id}", Self::network(scene))
+    }
+
+    fn network(scene: &Scene) -> String {
+        format!("10.80.{}", scene.node.port % 256)
+    }
+
     /// `change` gets the id and the service of each node. The topic `orders` is empty.
-    fn up(scene: &'a Scene, change: impl Fn(u32, &mut Value)) -> Result<Self> {
-        let (project, network) = (Project::empty(scene)?, format!("10.80.{}", scene.node.port % 256));
-        let ip = |id| format!("{network}.1{id}");
+    pub(super) fn up(scene: &'a Scene, change: impl Fn(u32, &mut Value)) -> Result<Self> {
+        let (project, network) = (Project::empty(scene)?, Self::network(scene));
+        let ip = |id| Self::ip(scene, id);
         let services = [1, 2, 3].map(|id| {
             let mut service = json!({
                 "image": scene.node.image,
@@ -80,7 +88,7 @@ impl<'a> Trio<'a> {
         format!("{}-{id}", self.project.node.name)
     }
 
-    fn docker(&self, line: &str) -> Result<String> {
+    pub(super) fn docker(&self, line: &str) -> Result<String> {
         let output = self.project.node.docker(&Vec::from_iter(line.split(' ')))?;
         Ok(output.trim().to_owned())
     }
