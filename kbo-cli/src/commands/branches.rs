@@ -101,6 +101,7 @@ fn summary(branches: &Branches, list: &BranchList) -> String {
     let whose = match (branches.cluster(), branches.new_project()) {
         (Some(name), _) => format!("of {name}"),
         (None, Some(folder)) => format!("of the Compose project in {}", folder.display()),
+        (None, None) if branches.is_of_files() => "of files in this folder".to_owned(),
         (None, None) => "on this engine".to_owned(),
     };
     let bytes = human(list.templates.iter().map(|template| template.bytes).sum());

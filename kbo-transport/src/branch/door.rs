@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::forwarder::{ARRIVAL, LABEL};
-use super::hosts::{PAUSE, is_running};
+use super::hosts::PAUSE;
 use super::{Hosts, PRIVATE};
 use crate::carriers::unique_tag;
 use crate::drill::sandbox::body;
@@ -111,8 +111,8 @@ impl Passage {
 }
 
 impl Hosts {
-    /// Refuses a name that a container has already. The engine would give out both addresses, and clients of a real Kafka would lose
-    /// their records to the branch.
+    /// Refuses a name that a container has already, even a stopped one. The engine would give out both addresses, and clients of a real
+    /// Kafka would lose their records to the branch.
     pub async fn check_alias(&self, alias: &Alias) -> Result<(), NodeError> {
         let (begun, network) = (
             Instant::now(),
@@ -136,7 +136,7 @@ impl Hosts {
     async fn bearer(&self, network: &str, hostname: &str) -> Result<Option<String>, NodeError> {
         let all = containers::list(&self.engine.docker, &[]).await;
         for one in all.map_err(|error| self.engine.error("list the containers", &error))? {
-            let Some(found) = self.engine.inspect(&one.id).await?.filter(is_running) else {
+            let Some(found) = self.engine.inspect(&one.id).await? else {
                 continue;
             };
             let name = found.name.unwrap_or_default().trim_start_matches('/').to_owned();

@@ -245,7 +245,7 @@ impl Host {
                 .await?;
         }
         self.ask::<()>(Order::AwaitDoors).await?;
-        if info.network.is_some() || self.interface.is_loopback() && hosts.machine().is_some() {
+        if info.network.is_some() {
             return Ok(());
         }
         // A name for the clients need not resolve here.

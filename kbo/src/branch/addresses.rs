@@ -39,7 +39,7 @@ impl Branching {
             wish.hostname = wish.hostname.or(machine.map(str::to_owned));
             return Ok((Network::Published, wish));
         }
-        match machine.filter(|_| wish.alias.is_none()) {
+        match machine {
             Some(machine) => Err(Error::usage(format!(
                 "the engine is on {machine}, where a branch would listen only on 127.0.0.1"
             ))
@@ -61,7 +61,7 @@ fn nothing_is_published_unasked() {
             .contains("--publish")
     );
     (how.network, how.hostname) = (Some("shop".into()), Some("kafka".into()));
-    assert_eq!(how.addresses(Some("docker")).unwrap().0, Network::Loopback);
+    assert!(how.addresses(Some("docker")).is_err());
     how.publish = true;
     let (network, wish) = how.addresses(Some("docker")).unwrap();
     assert_eq!(

@@ -89,10 +89,12 @@ impl Origin<'_> {
         let made = hosts.image(claim.host, &wish, &site.cancel).await;
         let (served, mut warnings) = made.map_err(failed)?;
         warnings.extend(claim.warnings);
-        warnings.push(
-            "the image holds the backup's records and the password hashes of its users: whoever gets it can read them"
-                .to_owned(),
-        );
+        let held = if matches!(self, Self::File(seed) if seed.is_capture()) {
+            "the file's records"
+        } else {
+            "the backup's records and the password hashes of its users"
+        };
+        warnings.push(format!("the image holds {held}: whoever gets it can read them"));
         warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         Ok(Image {
             id: claim.id,

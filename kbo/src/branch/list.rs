@@ -22,6 +22,7 @@ pub struct Branches {
 #[derive(Debug, Clone)]
 enum Scope {
     All,
+    Files,
     Cluster(Home),
     /// The folder of a Compose project that has no store yet, and so no branches.
     NewProject(PathBuf),
@@ -47,34 +48,32 @@ impl Branches {
     }
 
     /// Those of the chosen cluster, or of all clusters if [`Choice::Here`] names none and is outside any Compose project with Kafka.
-    /// With that choice, the branches of files that this user has started in the working folder are meant too.
+    /// With that choice, the branches of files that this user has started in the working folder are meant too. If there are
+    /// any, they take the place of those of all clusters.
     ///
     /// # Errors
     /// Fails as [`locate`] does, and if both a kbo.toml elsewhere and this folder's Compose project could be meant.
     pub async fn chosen(choice: &Choice) -> Result<Self, Error> {
         let files = Home::of_files().ok().filter(|_| *choice == Choice::Here);
-        let of_clusters = match (Self::of_clusters(choice).await, &files) {
-            // A project whose broker kbo cannot back up has only the branches of files.
-            (Err(_), Some(home))
-                if config::is_absent()
-                    && Self::only(home)
-                        .list()
-                        .await
-                        .is_ok_and(|list| !list.templates.is_empty()) =>
-            {
-                Self::only(home)
-            }
-            (found, _) => found?,
+        let of_clusters = Self::of_clusters(choice).await;
+        // That includes a project whose broker kbo cannot back up.
+        let has_no_cluster = of_clusters
+            .as_ref()
+            .map_or_else(|_| config::is_absent(), |found| matches!(found.scope, Scope::All));
+        let of_files = Self {
+            scope: Scope::Files,
+            files: files.clone(),
+            ..Self::all()
         };
-        Ok(Self { files, ..of_clusters })
+        if has_no_cluster && of_files.list().await.is_ok_and(|list| list != BranchList::default()) {
+            return Ok(of_files);
+        }
+        Ok(Self { files, ..of_clusters? })
     }
 
-    fn only(files: &Home) -> Self {
-        Self {
-            scope: Scope::NewProject(files.store.clone()),
-            files: Some(files.clone()),
-            ..Self::all()
-        }
+    /// Whether these are only the branches of files.
+    pub fn is_of_files(&self) -> bool {
+        matches!(self.scope, Scope::Files)
     }
 
     async fn of_clusters(choice: &Choice) -> Result<Self, Error> {
@@ -167,7 +166,7 @@ impl Branches {
             Scope::All if owners.is_empty() => Owners::All,
             Scope::All => Owners::ClustersAnd(owners),
             Scope::Cluster(home) => Owners::These([owners, vec![home.owner().await?]].concat()),
-            Scope::NewProject(_) => Owners::These(owners),
+            Scope::NewProject(_) | Scope::Files => Owners::These(owners),
         };
         Ok((Hosts::connect(&self.engine).await.map_err(failed)?, owners))
     }

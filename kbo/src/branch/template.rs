@@ -290,7 +290,7 @@ async fn send(
     while let Some(bytes) = source.next().await.map_err(StoreError::Stream)? {
         host.line.write(&bytes).await.map_err(failed)?;
         done += bytes.len() as u64;
-        progress(done.saturating_mul((archive.raw_size / archive.size).max(1)));
+        progress((done * 1000 / archive.size).saturating_mul(archive.raw_size) / 1000);
     }
     host.line.unpacked().await.map_err(failed)
 }

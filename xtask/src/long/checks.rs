@@ -84,11 +84,12 @@ const TASKS: [(&str, u64); 14] = [
 ];
 
 /// The subjects of a release beside the faults and phases, each as the beginning of its checks' names. The first that fits counts.
-const SUBJECTS: [&str; 15] = [
+const SUBJECTS: [&str; 16] = [
     "tests ",
     "single a_power_cut_",
     "single engines_",
     "single branches_",
+    "single captures_",
     "single ",
     "docker ",
     "ssh ",

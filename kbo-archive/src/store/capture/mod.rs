@@ -47,6 +47,9 @@ impl CaptureFile {
             return Err(irregular());
         }
         let unfinished = opened(path, force, 0)?.1.ok_or_else(irregular)?;
+        if unfinished.file.try_lock().is_ok() {
+            sweep(&unfinished.temp);
+        }
         Ok(Self {
             unfinished,
             path: path.to_owned(),
@@ -101,6 +104,32 @@ impl CaptureFile {
 impl Drop for CaptureFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.unfinished.temp);
+    }
+}
+
+/// Removes what killed captures of the same file have left, which has real records. A capture that runs holds a lock, and the unfinished
+/// file of an export does not begin with zeros.
+fn sweep(own: &Path) {
+    let without_pid = |path: &Path| {
+        (
+            path.with_extension("").with_extension(""),
+            path.extension().map(ToOwned::to_owned),
+        )
+    };
+    let entries = own
+        .parent()
+        .and_then(|folder| folder.read_dir().ok())
+        .into_iter()
+        .flatten()
+        .flatten();
+    for other in entries
+        .map(|entry| entry.path())
+        .filter(|other| without_pid(other) == without_pid(own))
+    {
+        let (file, mut first) = (crate::disk::regular::open(&other), [1]);
+        if file.is_ok_and(|file| file.read_exact_at(&mut first, 0).is_ok() && first == [0] && file.try_lock().is_ok()) {
+            let _ = std::fs::remove_file(other);
+        }
     }
 }
 
