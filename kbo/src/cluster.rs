@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kbo_archive::store::{DirStore, ProcessStore};
 use kbo_archive::writer::Options;
 use kbo_core::belonging::Identity;
-use kbo_core::cancel::{Cancel, Urgency};
+use kbo_core::cancel::Cancel;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::{BackupName, ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
@@ -21,7 +21,6 @@ use kbo_core::plan::Prior;
 use kbo_core::ports::node::{NodeError, NodeTransport};
 use kbo_core::ports::store::Listed;
 use kbo_core::preflight::Finding;
-use kbo_core::report::Outcome;
 use kbo_core::text::human;
 
 use crate::backup::Restore;

@@ -17,8 +17,8 @@ use crate::topics::{Files, Opened, Watch, pass, pick, read_index};
 pub struct OpenBackup {
     manifest: Manifest,
     archives: Archives,
-    /// Protects the backup from removal.
-    _lock: Option<ReadLock>,
+    /// Protects the backup from removal. A file has none.
+    lock: Option<ReadLock>,
 }
 
 impl OpenBackup {
@@ -28,7 +28,7 @@ impl OpenBackup {
         Ok(Self {
             manifest,
             archives,
-            _lock: None,
+            lock: None,
         })
     }
 
@@ -55,7 +55,7 @@ impl DirStore {
         Ok(Box::new(OpenBackup {
             archives: Archives::open(&reading.found.dir, &manifest)?,
             manifest,
-            _lock: Some(reading),
+            lock: Some(reading),
         }))
     }
 }
@@ -71,6 +71,10 @@ impl Opened for OpenBackup {
 
     fn index(&self, archive: &ArchiveRecord) -> Result<Option<Vec<u8>>, Error> {
         let file = self.archives.file(archive).map_err(|why| damaged(archive, &why))?;
+        if self.lock.is_none() {
+            // The index is part of the list, whose hash this checks. A forged one would spoil the template of the file that it imitates.
+            drop(self.archives.entries(archive).map_err(|why| damaged(archive, &why))?);
+        }
         read_index(file, archive)
     }
 

@@ -10,7 +10,7 @@ use std::thread;
 
 use kbo_core::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
 use kbo_core::text::{clip, counted, one_line};
@@ -267,7 +267,8 @@ fn verify_archives(
         {
             let is_deep = depth == Depth::Records && manifest.log_archives().contains(&archive);
             let mut walk = is_deep.then(|| deep::Walk::new(archive, manifest));
-            let mut findings = verify_archive(files, archive, walk.as_mut(), progress, cancelled);
+            let is_sorted = manifest.format != CAPTURE_FORMAT;
+            let mut findings = verify_archive(files, archive, is_sorted, walk.as_mut(), progress, cancelled);
             // The files of a damaged archive are not worth checking.
             let is_whole = findings.is_empty();
             let walked = walk.filter(|_| is_whole).map(deep::Walk::finish).unwrap_or_default();
@@ -322,6 +323,7 @@ fn judged(read: &[(ArchiveVerdict, bool)], differences: &[String], depth: Depth)
 fn verify_archive(
     files: &dyn ArchiveSource,
     archive: &ArchiveRecord,
+    is_sorted: bool,
     walk: Option<&mut deep::Walk<'_>>,
     progress: &VerifyProgress,
     cancelled: &AtomicBool,
@@ -337,12 +339,20 @@ fn verify_archive(
         progress,
     };
     let cancel = || cancelled.load(Ordering::Relaxed);
-    let read = match (files.entries(archive), walk) {
-        (Ok(mut entries), None) => reader::verify_archive(archive, &mut *entries, &mut source, &|_| {}, &cancel),
-        (Ok(mut entries), Some(walk)) => {
-            reader::verify_archive_with(walk, archive, &mut *entries, &mut source, &|_| {}, &cancel)
+    let read = match files.entries(archive) {
+        Ok(mut entries) => {
+            let handler = walk.map(|walk| walk as _);
+            reader::verify_archive_with(
+                handler,
+                is_sorted,
+                archive,
+                &mut *entries,
+                &mut source,
+                &|_| {},
+                &cancel,
+            )
         }
-        (Err(unlisted), _) => {
+        Err(unlisted) => {
             let alone = reader::verify_alone(archive, &mut source, &cancel);
             return std::iter::once(unlisted).chain(alone.err().map(said)).collect();
         }

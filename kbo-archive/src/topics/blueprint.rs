@@ -38,6 +38,9 @@ impl Blueprint {
             what: format!("backup {} has no metadata log that kbo can read", manifest.id),
             hint: Some("`kbo verify --deep` checks what the backup holds"),
         })?;
+        if let Some(topic) = image.topics.values().find(|topic| topic.name.contains('/')) {
+            return Err(Error::Damaged(format!("{:?} is no name of a topic", topic.name)));
+        }
         let expectation = Expectation::of(manifest, nodes.clone());
         let mut picture = Picture::of(nodes);
         let names = Vec::from_iter(picture.topics.keys().cloned());

@@ -60,6 +60,12 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
         let answer = Answer::new(Outcome::Done, &info).lifted().about(Some(&info.backup));
         return Ok(answer.with("verdict", &verdict).warnings(warnings));
     };
+    saving.bootstrap = vec![branch.address().to_owned()];
+    let unreached = "--save reads the branch from this machine: give both --network and --hostname, or neither";
+    args.save
+        .iter()
+        .try_for_each(|file| saving.check(file))
+        .map_err(|error| error.hint(unreached))?;
     let code = conduct(context, &branch, program, arguments)
         .await
         .unwrap_or_else(|error| {
@@ -71,7 +77,6 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     match &args.save {
         Some(file) if code == 0 => {
             interrupt::take_back();
-            saving.bootstrap = vec![branch.address().to_owned()];
             let captured = saving.run(file, watcher(&context.progress, "capture")).await;
             saved = captured.map(|captured| output::error_line(&super::capture::verdict(&captured)));
         }

@@ -50,7 +50,9 @@ pub struct Host {
 impl Hosts {
     pub async fn connect(address: &str) -> Result<Self, NodeError> {
         Ok(Self {
-            engine: Throwaway::connect(address).await?,
+            engine: Throwaway::connect(address).await.map_err(|error| {
+                if address.ends_with(":2376") { error.hint("kbo cannot use an engine with TLS: forward its socket with ssh, or in GitLab's CI use port 2375 and DOCKER_TLS_CERTDIR=\"\"") } else { error }
+            })?,
             address: address.to_owned(),
         })
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kbo_core::config::Config;
+use kbo_core::config::{Config, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_transport::branch::{Hosts, Owners};
 
@@ -57,15 +57,21 @@ impl Branches {
         let files = Home::of_files().ok().filter(|_| *choice == Choice::Here);
         let of_clusters = Self::of_clusters(choice).await;
         // That includes a project whose broker kbo cannot back up.
-        let has_no_cluster = of_clusters
-            .as_ref()
-            .map_or_else(|_| config::is_absent(), |found| matches!(found.scope, Scope::All));
+        let has_no_cluster = of_clusters.as_ref().map_or_else(
+            |_| config::is_absent(),
+            |found| matches!(found.scope, Scope::All) || found.engine != engine(None),
+        );
         let of_files = Self {
             scope: Scope::Files,
             files: files.clone(),
             ..Self::all()
         };
-        if has_no_cluster && of_files.list().await.is_ok_and(|list| list != BranchList::default()) {
+        // An engine on another machine may have the clusters of other people.
+        let is_shared = clear_tcp(&of_files.engine, false).is_err() && config::is_absent();
+        if files.is_some()
+            && has_no_cluster
+            && (is_shared || of_files.list().await.is_ok_and(|list| list != BranchList::default()))
+        {
             return Ok(of_files);
         }
         Ok(Self { files, ..of_clusters? })

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use kbo_core::config::{Config, clear_tcp};
+use kbo_core::config::{Access, Config, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
@@ -173,6 +173,10 @@ impl Origin<'_> {
         }
         let mut claim = self.claim(&site, how.image.as_deref(), &network, watch).await?;
         if network == Network::Published {
+            let nameless = "without --hostname, Kafka sends the clients on other machines to their own 127.0.0.1";
+            claim
+                .warnings
+                .extend(addressed.hostname.is_none().then(|| nameless.to_owned()));
             claim.warnings.push(
                 "whoever reaches the engine's machine can read and write the branch, without a password".to_owned(),
             );
@@ -205,14 +209,23 @@ impl Origin<'_> {
 }
 
 /// The engine at `DOCKER_HOST=tcp://`, or else that of this machine. A cluster's backups have its keys, so they cross the network only if
-/// there is no engine here.
+/// there is no engine here, and only to one that its configuration trusts.
 fn engine(config: Option<&Config>) -> String {
-    let local = local_engine(config);
-    let stays_here = config.is_some() && std::path::Path::new(local.trim_start_matches("unix://")).exists();
-    let named = std::env::var("DOCKER_HOST").ok();
-    named
-        .filter(|host| host.starts_with("tcp://") && (!stays_here || clear_tcp(host, false).is_ok()))
-        .unwrap_or(local)
+    let (local, named) = (local_engine(config), std::env::var("DOCKER_HOST").unwrap_or_default());
+    let has_local = std::path::Path::new(local.trim_start_matches("unix://")).exists();
+    let has_tls = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
+    let is_trusted = config.is_none_or(|config| {
+        let runs_nodes = config
+            .access
+            .values()
+            .any(|access| matches!(access, Access::Docker { host, .. } if *host == named));
+        clear_tcp(&named, runs_nodes && !has_local).is_ok()
+    });
+    if named.starts_with("tcp://") && is_trusted && !(has_tls && has_local) {
+        named
+    } else {
+        local
+    }
 }
 
 /// A cluster in its store, or the working folder for files. Branches are known by it.

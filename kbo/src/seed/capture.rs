@@ -3,6 +3,7 @@
 //! Each partition is read up to its high watermark, and not to its last stable offset: where transactions interleave, a committed record
 //! can lie before that offset and its marker behind it.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -92,12 +93,17 @@ impl Capture {
         blocking(move || self.write(file, &watch)).await
     }
 
-    /// Checks that the file could be written, before long work makes its content. This blocks.
+    /// Checks that the file could be written, and that the brokers answer if any are named yet. This blocks.
     ///
     /// # Errors
-    /// Fails if it exists, or if its folder takes no files.
+    /// Fails if it exists, or if its folder takes no files, or as [`Self::run`] does.
     pub fn check(&self, file: &Path) -> Result<(), Error> {
-        self.create(file).map(drop)
+        self.create(file)?;
+        if self.bootstrap.is_empty() {
+            Ok(())
+        } else {
+            self.connect().map(drop)
+        }
     }
 
     pub(super) fn cuts(&self) -> bool {
@@ -113,7 +119,7 @@ impl Capture {
 
     fn write(&self, file: PathBuf, watch: &dyn Fn(DrillEvent<'_>)) -> Result<Captured, Error> {
         let (output, cluster, begun) = (self.create(&file)?, self.connect()?, Timestamp::now());
-        let selection = Selection::of(self, &cluster)?;
+        let mut selection = Selection::of(self, &cluster)?;
         let mut warnings = Vec::from_iter(selection.warnings());
         warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         let (topics, bytes) = (counted(selection.topics.len(), "topic"), selection.bytes);
@@ -127,21 +133,33 @@ impl Capture {
             watch,
             bytes: 0,
             due: Instant::now(),
-            overtaken: vec![],
+            overtaken: BTreeMap::new(),
+            gaps: vec![],
         };
         let (manifest, bytes) = output.write::<Error>(begun, |dir| {
             selection
                 .topics
                 .iter()
                 .try_for_each(|(name, topic)| reading.topic(name, topic, dir))?;
+            for one in selection.groups.values_mut().flatten() {
+                let start = reading.overtaken.get(&PartitionName::new(&one.topic, one.partition));
+                one.offset = one.offset.max(start.copied().unwrap_or(0));
+            }
             Ok(dir.groups(&selection.groups)?)
         })?;
-        if !reading.overtaken.is_empty() {
-            reading.overtaken.dedup();
-            let text = format!(
-                "the cluster has deleted records before they were read, so these partitions begin later: {}",
-                some_of(&reading.overtaken)
-            );
+        let overtaken = Vec::from_iter(reading.overtaken.keys().map(ToString::to_string));
+        let lacks = [
+            (
+                "the cluster has deleted records before they were read, so these partitions begin later",
+                overtaken,
+            ),
+            (
+                "the cluster serves no records at these ends, as after compaction",
+                reading.gaps,
+            ),
+        ];
+        for (text, names) in lacks.into_iter().filter(|(_, names)| !names.is_empty()) {
+            let text = format!("{text}: {}", some_of(&names));
             watch(DrillEvent::Warning(&text));
             warnings.push(text);
         }
@@ -181,7 +199,10 @@ struct Reading<'a> {
     bytes: u64,
     /// When the rate allows the next fetch.
     due: Instant,
-    overtaken: Vec<String>,
+    /// The later starts of partitions.
+    overtaken: BTreeMap<PartitionName, i64>,
+    /// Ends of partitions for which the broker had no records.
+    gaps: Vec<String>,
 }
 
 impl Reading<'_> {
@@ -197,6 +218,7 @@ impl Reading<'_> {
                 PartitionName::new(name, *number),
                 dir.partition(*number, offsets.clone())?,
             );
+            let mut misses = 0;
             while let Some(offset) = log.wanted() {
                 match self
                     .cluster
@@ -210,15 +232,23 @@ impl Reading<'_> {
                 {
                     Answer::Deleted(start) => {
                         log.begin_at(start);
-                        self.overtaken.push(name.to_string());
+                        self.overtaken.insert(name.clone(), start.min(offsets.end));
                     }
-                    Answer::Batches { bytes, .. } if bytes.is_empty() => break,
+                    Answer::Batches { bytes, .. } if bytes.is_empty() => {
+                        // A slow read from tiered storage has the same answer as a gap.
+                        misses += 1;
+                        if misses == 5 {
+                            self.gaps.push(format!("{name} from offset {offset}"));
+                            break;
+                        }
+                    }
                     Answer::Batches { bytes, high_watermark } => {
                         // Compaction may have removed a key's value meanwhile, for one that lies beyond the end as it was.
                         if topic.may_be_compacted && offset < offsets.end {
                             log.end_at(high_watermark);
                         }
                         log.append(&bytes)?;
+                        misses = 0;
                         if log.wanted() == Some(offset) {
                             return Err(Error::new(
                                 Outcome::Failed,

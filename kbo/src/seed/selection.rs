@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use kbo_archive::topics::{Tally, records_of};
@@ -19,6 +20,8 @@ use crate::{Error, Outcome};
 
 /// Bytes of each topic that are read to estimate its size. Only a principal with rights on the cluster could ask for it.
 const SAMPLE: i32 = 64 << 10;
+/// Time for the transactions to end that are open when a capture begins.
+const MARKERS: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Selection {
@@ -43,11 +46,22 @@ impl Selection {
         for name in matching(&capture.topics, cluster.topics.keys())? {
             selection.add_topic(cluster, name)?;
         }
+        let names = selection.topics.keys().flat_map(|topic| {
+            (0..)
+                .take(cluster.topics[topic].1)
+                .map(|number| PartitionName::new(topic, number))
+        });
+        let names = Vec::from_iter(names);
+        selection.await_markers(cluster, &names).map_err(of_kafka)?;
         // Before the ends, so that no group stands beyond one.
-        let groups = cluster
-            .groups(|topic| selection.topics.contains_key(topic))
-            .map_err(of_kafka)?;
-        selection.add_offsets(capture, cluster).map_err(of_kafka)?;
+        let groups = match cluster.groups(|topic| selection.topics.contains_key(topic)) {
+            Err(error) if error.kind == NodeErrorKind::Refused => {
+                selection.warn("all groups are left out", [error.message]);
+                Default::default()
+            }
+            groups => groups.map_err(of_kafka)?,
+        };
+        selection.add_offsets(capture, cluster, names).map_err(of_kafka)?;
         for name in Vec::from_iter(selection.topics.keys().cloned()) {
             match selection.sample(cluster, &name) {
                 Err(error)
@@ -132,13 +146,27 @@ impl Selection {
         Ok(())
     }
 
-    fn add_offsets(&mut self, capture: &Capture, cluster: &ClusterReader) -> Result<(), NodeError> {
-        let names = self.topics.keys().flat_map(|topic| {
-            (0..)
-                .take(cluster.topics[topic].1)
-                .map(|number| PartitionName::new(topic, number))
-        });
-        let names = Vec::from_iter(names);
+    /// A commit returns before Kafka has written its markers, and without them a branch would abort the transaction.
+    fn await_markers(&mut self, cluster: &ClusterReader, names: &[PartitionName]) -> Result<(), NodeError> {
+        let (mut open, begun) = (cluster.offsets(names, Edge::End as i64)?, Instant::now());
+        while !open.is_empty() && begun.elapsed() < MARKERS {
+            std::thread::sleep(begun.elapsed() / 4);
+            let stable = cluster.stable_ends(&Vec::from_iter(open.keys().cloned()))?;
+            open.retain(|name, end| stable[name] < *end);
+        }
+        self.warn(
+            "these topics have open transactions, which a branch aborts",
+            open.into_keys().map(|name| name.topic),
+        );
+        Ok(())
+    }
+
+    fn add_offsets(
+        &mut self,
+        capture: &Capture,
+        cluster: &ClusterReader,
+        names: Vec<PartitionName>,
+    ) -> Result<(), NodeError> {
         let (starts, ends) = (
             cluster.offsets(&names, Edge::Start as i64)?,
             cluster.offsets(&names, Edge::End as i64)?,

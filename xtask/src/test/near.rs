@@ -18,6 +18,8 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
     ("kbo/src/branch/", &["branches_serve_the_backup"]),
     ("kbo-transport/src/branch/", &["branches_serve_the_backup"]),
+    ("kbo/src/seed/", &["captures_serve"]),
+    ("kbo-archive/src/store/capture/", &["captures_serve"]),
     ("kbo/src/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo-transport/src/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo/src/onto/", &["a_copy_serves_clients"]),

@@ -19,6 +19,8 @@ struct ListCursor<'a, 'e> {
     entries: &'a mut Entries<'e>,
     next: Option<(Place, FileRecord)>,
     last: Option<Place>,
+    /// A capture has its entries in the order in which they became known.
+    is_sorted: bool,
     /// The number of entries from `next` on.
     left: u64,
 }
@@ -27,12 +29,13 @@ struct ListCursor<'a, 'e> {
 type Place = (usize, String);
 
 impl<'a, 'e> ListCursor<'a, 'e> {
-    fn new(archive: &'a ArchiveRecord, entries: &'a mut Entries<'e>) -> Result<Self, Error> {
+    fn new(archive: &'a ArchiveRecord, entries: &'a mut Entries<'e>, is_sorted: bool) -> Result<Self, Error> {
         let mut recorded = Self {
             archive,
             entries,
             next: None,
             last: None,
+            is_sorted,
             // Counts the call of `take` below, which only loads the first entry.
             left: archive.entries + 1,
         };
@@ -57,7 +60,9 @@ impl<'a, 'e> ListCursor<'a, 'e> {
                 let place = self.place(&record.path);
                 let behind = self.next.as_ref().map(|(place, _)| place);
                 match place {
-                    Some(place) if behind.is_none_or(|behind| *behind < place) => Some((place, record)),
+                    Some(place) if !self.is_sorted || behind.is_none_or(|behind| *behind < place) => {
+                        Some((place, record))
+                    }
                     _ => {
                         let what = format!("the file list is out of order at `{}`", record.path);
                         return Err(Error::Damaged(what));
@@ -88,10 +93,11 @@ impl<'a, 'e> Checker<'a, 'e> {
         archive: &'a ArchiveRecord,
         entries: &'a mut Entries<'e>,
         handler: &'a mut dyn Handler,
+        is_sorted: bool,
     ) -> Result<Self, Error> {
         Ok(Self {
             input,
-            recorded: ListCursor::new(archive, entries)?,
+            recorded: ListCursor::new(archive, entries, is_sorted)?,
             handler,
             findings: Findings::new(),
         })

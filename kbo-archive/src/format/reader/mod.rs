@@ -60,7 +60,7 @@ pub fn verify_archive(
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<Vec<Finding>, Error> {
-    verify_archive_with(&mut Forget, archive, entries, source, progress, cancel)
+    verify_archive_with(None, true, archive, entries, source, progress, cancel)
 }
 
 /// Entries of a file list, read one by one.
@@ -68,7 +68,8 @@ pub type Entries<'a> = dyn Iterator<Item = Result<FileRecord, Error>> + Send + '
 
 /// Like [`verify_archive`], and passes the files to `handler`.
 pub(crate) fn verify_archive_with(
-    handler: &mut dyn Handler,
+    handler: Option<&mut dyn Handler>,
+    is_sorted: bool,
     archive: &ArchiveRecord,
     entries: &mut Entries<'_>,
     source: &mut dyn Read,
@@ -78,7 +79,14 @@ pub(crate) fn verify_archive_with(
     let source = Input::new(source, archive.sha256_of_bytes());
     let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
     let (checked, (size, sha256)) = piped(fill, |drain| {
-        let mut checker = Checker::new(Reader::new(drain), archive, entries, handler)?;
+        let mut forget = Forget;
+        let mut checker = Checker::new(
+            Reader::new(drain),
+            archive,
+            entries,
+            handler.map_or(&mut forget as &mut dyn Handler, |handler| handler),
+            is_sorted,
+        )?;
         checker.run().map(|()| checker.into_findings())
     })?;
     let of_all = if size != archive.size {

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Instant;
 
 use kbo_core::cancel::Cancel;
@@ -19,6 +20,7 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 /// A broker whose quota is used up holds back a whole answer, and a slow line may not carry one in time. So requests shrink down to this.
 const SMALLEST: i32 = 16 << 10;
 
+#[doc(hidden)]
 pub struct ClusterReader {
     remote: Remote,
     /// The id and the number of partitions of each topic, as they were at first.
@@ -30,6 +32,7 @@ pub struct ClusterReader {
 }
 
 /// The answer to a fetch.
+#[doc(hidden)]
 pub enum Answer {
     /// The last one may be cut off. There are none if the log ends in a gap.
     Batches { bytes: Vec<u8>, high_watermark: i64 },
@@ -38,6 +41,7 @@ pub enum Answer {
 }
 
 #[derive(Default)]
+#[doc(hidden)]
 pub struct Groups {
     pub offsets: BTreeMap<String, BTreeMap<PartitionName, Position>>,
     /// Those whose offsets the principal may not read.
@@ -46,6 +50,7 @@ pub struct Groups {
 }
 
 impl ClusterReader {
+    /// Logs in, and lists the topics.
     pub fn enter(entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
         let mut reader = Self {
             remote: Remote::enter_for(ACLS, entrance, cancel)?,
@@ -77,7 +82,14 @@ impl ClusterReader {
     /// For each partition, the offset of an [`Edge`], or of the first record from a time on. That is negative if there is none.
     pub fn offsets(&self, names: &[PartitionName], time: i64) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
         self.patiently("read the offsets of the partitions", |metadata| {
-            self.offsets_now(metadata, names, time)
+            self.offsets_now(metadata, names, time, false)
+        })
+    }
+
+    /// Where the first open transaction of each partition begins, or else its end.
+    pub fn stable_ends(&self, names: &[PartitionName]) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
+        self.patiently("read the offsets of the partitions", |metadata| {
+            self.offsets_now(metadata, names, Edge::End as i64, true)
         })
     }
 
@@ -86,6 +98,7 @@ impl ClusterReader {
         metadata: &ClusterMetadata,
         names: &[PartitionName],
         time: i64,
+        is_stable: bool,
     ) -> Result<BTreeMap<PartitionName, i64>, ClientError> {
         let (mut led, mut offsets) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         for name in names {
@@ -93,7 +106,7 @@ impl ClusterReader {
         }
         for (leader, names) in led {
             self.ask(leader, |broker| {
-                let mut found = broker.offsets(&names, CONSUMER, time, false)?;
+                let mut found = broker.offsets(&names, CONSUMER, time, is_stable)?;
                 for name in names {
                     let (code, offset) = found
                         .remove(&name)
@@ -146,10 +159,12 @@ impl ClusterReader {
                         high_watermark: fetched.end,
                     });
                 }
-                None => match self.offsets_now(metadata, std::slice::from_ref(name), Edge::Start as i64)?[name] {
-                    start if start > offset => return Ok(Answer::Deleted(start)),
-                    _ => "its log no longer has that offset".to_owned(),
-                },
+                None => {
+                    match self.offsets_now(metadata, std::slice::from_ref(name), Edge::Start as i64, false)?[name] {
+                        start if start > offset => return Ok(Answer::Deleted(start)),
+                        _ => "its log no longer has that offset".to_owned(),
+                    }
+                }
             };
             Err(ClientError::NotYet(why))
         })
@@ -174,7 +189,7 @@ impl ClusterReader {
                 }
                 for address in metadata.brokers.values() {
                     for (name, _, kind) in self.ask(address, Broker::listed)? {
-                        if !seen.contains_key(&name) {
+                        if let Entry::Vacant(unseen) = seen.entry(name.clone()) {
                             let mut offsets = match self.ask(address, |broker| {
                                 if kind == "share" {
                                     Ok(BTreeMap::new())
@@ -188,7 +203,7 @@ impl ClusterReader {
                             offsets.iter_mut().for_each(|all| {
                                 all.retain(|of, position| position.offset >= 0 && is_wanted(&of.topic))
                             });
-                            seen.insert(name, (kind, offsets));
+                            unseen.insert((kind, offsets));
                         }
                     }
                 }
