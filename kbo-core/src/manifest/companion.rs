@@ -67,7 +67,9 @@ impl Manifest {
         for mounted in self.nodes.iter().filter_map(|node| self.mounted_files(&node.name)) {
             kafka.archives.retain(|archive| archive.name != mounted.name);
         }
-        kafka.format = kafka.format.min(FORMAT);
+        if kafka.format == super::STACK_FORMAT {
+            kafka.format = FORMAT;
+        }
         kafka
     }
 }
