@@ -34,7 +34,7 @@ pub(super) enum Work {
 
 /// The simulation plays so many seeds, in ranges that each take minutes.
 const SEEDS: u64 = 100_000;
-const RANGE: u64 = 10_000;
+const RANGE: u64 = 2_500;
 
 /// The clusters and disturbances of the instant rounds.
 const INSTANT: [&str; 11] = [
