@@ -57,6 +57,7 @@ use crate::args::{BackupArgs, BranchSource, Cli, Command, Global, Only, RestoreA
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
+use source::read;
 
 pub(crate) use kbo::{Error, Outcome};
 
@@ -115,12 +116,7 @@ fn for_branch(source: &BranchSource) -> Needs {
 
 async fn dispatch(cli: &Cli) -> Ended {
     let global = &cli.global;
-    if let Command::Restore(RestoreArgs {
-        backup: Some(backup), ..
-    }) = &cli.command
-    {
-        source::refuse_file(backup, global).await?;
-    }
+    source::refuse_restore_of_file(cli).await?;
     match &cli.command {
         // These commands work without a configuration, or create one.
         Command::Completions(args) => Ok(completions::run(args, global.json)),
@@ -135,14 +131,14 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::List => on(cli, Needs::Store, list::run).await,
         Command::Show { backup, files } => on(cli, Needs::Store, async |c| show::run(c, backup, *files).await).await,
         Command::Verify(args) if args.server => on(cli, Needs::Store, async |c| by_server::run(c, args).await).await,
-        Command::Verify(args) => {
-            source::on(cli, Needs::Store, &args.backup, async |c| verify::run(c, args).await).await
-        }
         Command::Report(args) => on(cli, Needs::Store, async |c| report::run(c, args).await).await,
-        Command::Topics(args) => {
-            source::on(cli, Needs::Store, &args.backup, async |c| topics::run(c, args).await).await
-        }
-        Command::Cat(args) => source::on(cli, Needs::Store, &args.backup, async |c| cat::run(c, args).await).await,
+        Command::Verify(args) => read(cli, Needs::Store, &args.backup, verify::run, args).await,
+        Command::Topics(args) => read(cli, Needs::Store, &args.backup, topics::run, args).await,
+        Command::Cat(args) => read(cli, Needs::Store, &args.backup, cat::run, args).await,
+        // It opens the nodes of its target itself.
+        Command::Replay(args) => read(cli, Needs::StoreLong, &args.backup, replay::run, args).await,
+        Command::Branch(args) => read(cli, for_branch(&args.source), &args.source.backup, branch::run, args).await,
+        Command::Image(args) => read(cli, for_branch(&args.source), &args.source.backup, branch::image, args).await,
         Command::Diff(args) => {
             let needs = match args.is_live() {
                 true => Needs::Look,
@@ -150,26 +146,7 @@ async fn dispatch(cli: &Cli) -> Ended {
             };
             on(cli, needs, async |c| diff::run(c, args).await).await
         }
-        // It opens the nodes of its target itself.
-        Command::Replay(args) => {
-            source::on(cli, Needs::StoreLong, &args.backup, async |c| {
-                replay::run(c, args).await
-            })
-            .await
-        }
         Command::Drill(args) => on(cli, Needs::StoreLong, async |c| drill::run(c, args).await).await,
-        Command::Branch(args) => {
-            source::on(cli, for_branch(&args.source), &args.source.backup, async |c| {
-                branch::run(c, args).await
-            })
-            .await
-        }
-        Command::Image(args) => {
-            source::on(cli, for_branch(&args.source), &args.source.backup, async |c| {
-                branch::image(c, args).await
-            })
-            .await
-        }
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
         Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, args).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,

@@ -8,7 +8,7 @@ use kbo::seed::Seed;
 use kbo::{Cancel, Wanted};
 
 use super::{Context, Ended, Error, Needs, Outcome};
-use crate::args::{Cli, Command, Global};
+use crate::args::{Cli, Command, Global, RestoreArgs};
 use crate::progress::Progress;
 use crate::{open, terminal};
 
@@ -44,7 +44,14 @@ impl Reading<'_> {
 }
 
 /// Runs a command on the backup or the file that `text` names.
-pub(super) async fn on(cli: &Cli, needs: Needs, text: &str, work: impl AsyncFnOnce(&Reading<'_>) -> Ended) -> Ended {
+pub(super) async fn read<A>(
+    cli: &Cli,
+    needs: Needs,
+    text: &str,
+    work: impl AsyncFnOnce(&Reading<'_>, &A) -> Ended,
+    args: &A,
+) -> Ended {
+    let work = async |reading: &Reading<'_>| work(reading, args).await;
     let global = &cli.global;
     let seed = if matches!(&cli.command, Command::Branch(args) if args.empty) {
         Seed::empty().await?
@@ -79,8 +86,11 @@ pub(super) async fn on(cli: &Cli, needs: Needs, text: &str, work: impl AsyncFnOn
 }
 
 /// Refuses a file in the place of a backup that is to be restored.
-pub(super) async fn refuse_file(text: &str, global: &Global) -> Result<(), Error> {
-    if !Path::new(text).is_file() || !Box::pin(is_file(text, global)).await? {
+pub(super) async fn refuse_restore_of_file(cli: &Cli) -> Result<(), Error> {
+    let Command::Restore(RestoreArgs { backup: Some(text), .. }) = &cli.command else {
+        return Ok(());
+    };
+    if !Path::new(text).is_file() || !Box::pin(is_file(text, &cli.global)).await? {
         return Ok(());
     }
     let (seed, file) = (Seed::open(text).await?, kbo::text::quoted(text));
