@@ -170,7 +170,7 @@ pub fn export() -> Vec<Vec<u8>> {
     };
     [
         stored("v1/store/cluster/rotated/2026/11/22/20261122T030000Z"),
-        stored("0.4/store/cluster/pinned/2027/01/01/20270101T203216Z"),
+        stored("mounted/store/cluster/rotated/2027/01/02/20270102T005618Z"),
         capture().expect("a temporary capture"),
     ]
     .concat()
