@@ -216,7 +216,8 @@ pub(super) async fn carry_out(
         return started;
     }
     // A recovery takes a new lease after a restore has ended its own. Only the journal knows what is to become of the replaced data.
-    if !duty.agreed && !node.swapped(run).await.is_ok_and(|swapped| swapped.is_empty()) {
+    let is_undecided = !duty.agreed && !planted::is(Planted::NotSwappedBackAlone);
+    if is_undecided && !node.swapped(run).await.is_ok_and(|swapped| swapped.is_empty()) {
         return started;
     }
     // If new data are kept, the replaced ones stay until all nodes have been ready. One node alone does not remove

@@ -337,7 +337,8 @@ impl WindowWatch<'_> {
         });
         let mut stops: BTreeSet<&NodeName> = join_all(named).await.into_iter().flatten().collect();
         let running = || self.o.cluster.stop_order().filter(|node| looks.is_up(&node.name));
-        if running().any(|node| node.role.is_controller() && stops.contains(&node.name)) {
+        let stops_a_controller = running().any(|node| node.role.is_controller() && stops.contains(&node.name));
+        if stops_a_controller && !planted::is(Planted::UndoneAloneUnknown) {
             // A broker's agent may have brought it back on its own data, without the journal's knowledge.
             let brokers = running()
                 .filter(|node| !node.role.is_controller())
