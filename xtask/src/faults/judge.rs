@@ -99,9 +99,17 @@ fn outage(seen: &Seen, foreign: Option<&str>) -> Result<String> {
 }
 
 /// Whether a run that did not simply succeed says `text` where people look for what is wrong. Its log does not count: that
-/// names every node.
+/// names every node. For a node that was down before the run, the warning of preflight is enough.
 fn reports(ran: &Ran, text: &str) -> bool {
-    !ran.is_done() && ran.document().is_ok_and(|document| complains(&document["data"], text))
+    ran.document().is_ok_and(|document| {
+        let report = &document["data"];
+        found_down(report, text) || !ran.is_done() && complains(report, text)
+    })
+}
+
+fn found_down(report: &Value, node: &str) -> bool {
+    let mut findings = report["findings"].as_array().into_iter().flatten();
+    findings.any(|finding| finding["node"] == node && finding.to_string().contains("is stopped and stays down"))
 }
 
 fn complains(report: &Value, text: &str) -> bool {
