@@ -42,8 +42,6 @@ arrival)
     mkdir -p "$path" "$layer"/{upper,work}
     mount -t overlay -o "metacopy=on,lowerdir=/lent$path,upperdir=$layer/upper,workdir=$layer/work" overlay "$path"
   done
-  # The demo's build takes the zlib of its machine if there is one, and cargo would not notice that this one has none.
-  rm -rf "$build"/*/demo/.fingerprint/libz-sys-*
   for number in $(seq 0 31); do mknod -m 600 "/dev/loop$number" b 7 "$number"; done
   cp /lent/etc/ssl/certs/ca-certificates.crt /etc/ssl/certs
   printf '#!/bin/sh\necho >>/tmp/asked; echo me\n' >/srv/askpass

@@ -17,7 +17,7 @@ pub struct Args {
     /// Only these steps
     #[arg(value_parser = STEPS, default_values = STEPS)]
     steps: Vec<String>,
-    /// At the end, or after a failure, open the lab's shell, in which the machine is the container `stranger`
+    /// At the end, open the lab's shell, in which the machine is the container `stranger`
     #[arg(long)]
     keep: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) fn toolchain() -> Result<[PathBuf; 2]> {
 ///
 /// # Errors
 ///
-/// Fails at the first step that does, or that leaves the machine changed.
+/// Fails if a step does, or leaves the machine changed.
 pub fn run(args: &Args) -> Result<ExitCode> {
     let (checkout, [rust, crates]) = (lab::workspace()?, toolchain()?);
     let [target, build] = tidy::build_folders(&checkout)?;
@@ -43,6 +43,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     lab::with_engine(|| {
         let lent = BTreeSet::from([&checkout, &rust, &crates, &target, &build, &certificates]);
         let machine = Machine::of_a_stranger(lent)?;
+        let mut failed = vec![];
         for step in ["arrival"].into_iter().chain(args.steps.iter().map(String::as_str)) {
             say(&format!("== stranger: {step}"));
             let status = Command::new("docker")
@@ -50,15 +51,19 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 .args([&format!("/lent{}/xtask/lab/stranger.sh", checkout.display()), step])
                 .args([checkout.as_path(), &rust, cargo_home, &target, &build])
                 .status()?;
-            if args.keep && !status.success() {
-                lab::open_shell()?;
+            if !status.success() {
+                ensure!(step != "arrival", "the stranger's machine cannot be set up ({status})");
+                failed.push(step);
             }
-            ensure!(status.success(), "the stranger's step `{step}` has ended with {status}");
         }
         if args.keep {
-            lab::open_shell()
-        } else {
-            Ok(ExitCode::SUCCESS)
+            lab::open_shell()?;
         }
+        ensure!(
+            failed.is_empty(),
+            "these steps of the stranger have failed: {}",
+            failed.join(", ")
+        );
+        Ok(ExitCode::SUCCESS)
     })
 }
