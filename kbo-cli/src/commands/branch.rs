@@ -78,7 +78,12 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
         Some(file) if code == 0 => {
             interrupt::take_back();
             let captured = saving.run(file, watcher(&context.progress, "capture")).await;
-            saved = captured.map(|captured| output::error_line(&super::capture::verdict(&captured)));
+            let caution = if args.empty {
+                ""
+            } else {
+                "; it holds real records, aborted ones too"
+            };
+            saved = captured.map(|captured| output::error_line(&(super::capture::verdict(&captured) + caution)));
         }
         Some(file) => output::error_line(&format!(
             "{} is not written, because the command has failed",

@@ -32,7 +32,11 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
     let seen = context.contents("cat").await?;
     let (id, topic) = (seen.id.clone(), seen.topic(&args.topic)?);
     if let Some(partition) = args.partition.filter(|number| !topic.partitions.contains_key(number)) {
-        let text = format!("topic {} has no partition {partition} in backup {id}", args.topic);
+        let text = format!(
+            "topic {} has no partition {partition} in backup {}",
+            args.topic,
+            context.name(&id)
+        );
         return Err(Error::new(Outcome::Usage, text));
     }
     let chosen = chosen(args);

@@ -85,8 +85,15 @@ pub(super) async fn read<A>(
     }
 }
 
-/// Refuses a file in the place of a backup that is to be restored.
+/// Refuses a file in the place of a backup that is to be restored, and the import of a capture, even without a configuration.
 pub(super) async fn refuse_restore_of_file(cli: &Cli) -> Result<(), Error> {
+    if let Command::Import(args) = &cli.command
+        && args.file.as_os_str() != "-"
+        && args.file.is_file()
+        && let Ok(seed) = Seed::open(&args.file).await
+    {
+        return refuse_capture(&seed);
+    }
     let Command::Restore(RestoreArgs { backup: Some(text), .. }) = &cli.command else {
         return Ok(());
     };
@@ -94,20 +101,23 @@ pub(super) async fn refuse_restore_of_file(cli: &Cli) -> Result<(), Error> {
         return Ok(());
     }
     let (seed, file) = (Seed::open(text).await?, kbo::text::quoted(text));
-    if seed.is_capture() {
-        let error = Error::new(
-            Outcome::Usage,
-            format!("{seed} is a capture, which has no node's files to restore"),
-        );
-        return Err(error.hint(format!(
-            "`kbo replay {file} --topic NAME` writes its records into the cluster"
-        )));
-    }
+    refuse_capture(&seed)?;
     Err(Error::new(
         Outcome::Usage,
         format!("{seed} is a file, and kbo restores from its store"),
     )
     .hint(format!("run `kbo import {file}`, and restore {}", seed.id())))
+}
+
+fn refuse_capture(seed: &Seed) -> Result<(), Error> {
+    if !seed.is_capture() {
+        return Ok(());
+    }
+    let text = format!("{seed} is a capture, which has no node's files to restore");
+    Err(Error::new(Outcome::Usage, text).hint(format!(
+        "`kbo replay {} --topic NAME` writes its records into the cluster",
+        kbo::text::quoted(&seed.to_string())
+    )))
 }
 
 /// What names a backup wins over a file. No backup has a slash.

@@ -125,4 +125,7 @@ fn a_capture_is_neither_imported_nor_restored() {
     says(&scene, "import seed.tar", 2, "kbo replay");
     says(&scene, "restore seed.tar --yes", 2, "kbo replay");
     assert_eq!(done(&scene, "list")["data"].as_array().unwrap().len(), 1);
+    remove_configuration_and_store(&scene);
+    says(&scene, "import seed.tar", 2, "kbo replay seed.tar");
+    says(&scene, "cat seed.tar other", 2, "`kbo topics seed.tar`");
 }

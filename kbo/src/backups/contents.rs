@@ -28,6 +28,8 @@ pub struct Contents {
     pub backup: Arc<dyn Opened>,
     /// Its topics and groups.
     pub picture: Picture,
+    /// How a command line names it.
+    pub(crate) argument: String,
 }
 
 impl Backups {
@@ -52,7 +54,12 @@ impl Backups {
             note(self.cluster.stores(), &id, &Verdict::failed(Check::Bytes, by, why)).await;
         }
         let picture = picture?;
-        Ok(Contents { id, backup, picture })
+        Ok(Contents {
+            argument: id.to_string(),
+            id,
+            backup,
+            picture,
+        })
     }
 }
 
@@ -63,8 +70,8 @@ impl Contents {
     /// Fails if it has none of this name.
     pub fn topic(&self, name: &str) -> Result<&Topic, Error> {
         self.picture.topics.get(name).ok_or_else(|| {
-            let text = format!("backup {} has no topic {name}", self.id);
-            Error::usage(text).hint(format!("`kbo topics {}` lists its topics", self.id))
+            let text = format!("backup {} has no topic {name}", self.argument);
+            Error::usage(text).hint(format!("`kbo topics {}` lists its topics", self.argument))
         })
     }
 

@@ -48,8 +48,8 @@ impl Branches {
     }
 
     /// Those of the chosen cluster, or of all clusters if [`Choice::Here`] names none and is outside any Compose project with Kafka.
-    /// With that choice, the branches of files that this user has started in the working folder are meant too. If there are
-    /// any, they take the place of those of all clusters.
+    /// With that choice, the branches of files that this user has started in the working folder are meant too. If there have
+    /// ever been any, they take the place of those of all clusters.
     ///
     /// # Errors
     /// Fails as [`locate`] does, and if both a kbo.toml elsewhere and this folder's Compose project could be meant.
@@ -68,9 +68,12 @@ impl Branches {
         };
         // An engine on another machine may have the clusters of other people.
         let is_shared = clear_tcp(&of_files.engine, false).is_err() && config::is_absent();
-        if files.is_some()
-            && has_no_cluster
-            && (is_shared || of_files.list().await.is_ok_and(|list| list != BranchList::default()))
+        let has_had_files = of_clusters.as_ref().is_ok_and(|found| found.cluster().is_none())
+            && files.as_ref().and_then(Home::mark).is_some_and(|mark| mark.exists());
+        if has_had_files
+            || files.is_some()
+                && has_no_cluster
+                && (is_shared || of_files.list().await.is_ok_and(|list| list != BranchList::default()))
         {
             return Ok(of_files);
         }
@@ -179,5 +182,7 @@ impl Branches {
 }
 
 fn unknown(name: &str) -> Error {
-    Error::usage(format!("there is no branch {name}")).hint("`kbo branches` shows the names")
+    Error::usage(format!("there is no branch {name}")).hint(
+        "`kbo branches` shows the names; those of a seed file are known only in the folder where they were started",
+    )
 }

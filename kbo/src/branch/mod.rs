@@ -258,6 +258,24 @@ impl Home {
         })
     }
 
+    /// An empty file that says that this folder has had branches of files. Without it, a second `kbo branches remove --all` there
+    /// would mean the branches of all clusters.
+    fn mark(&self) -> Option<PathBuf> {
+        let digest = kbo_archive::disk::hash::of(self.store.as_os_str().as_encoded_bytes());
+        Some(crate::seed::state_folder()?.join(format!("folders/{digest}")))
+    }
+
+    fn marked(self) -> Self {
+        // A job without a home folder gets its branch all the same.
+        if let Some(mark) = self.mark()
+            && let Some(folder) = mark.parent()
+            && let Err(error) = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&mark, ""))
+        {
+            tracing::debug!(%error, "cannot note that this folder has branches of files");
+        }
+        self
+    }
+
     async fn owner(&self) -> Result<Owner, Error> {
         let Self {
             cluster,

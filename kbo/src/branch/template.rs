@@ -76,7 +76,12 @@ impl Origin<'_> {
                 cluster.0.program.clone(),
                 cluster.cancel(),
             ),
-            Self::File(seed) => (None, Home::of_files()?, seed.program.found().await?, &seed.cancel),
+            Self::File(seed) => (
+                None,
+                Home::of_files()?.marked(),
+                seed.program.found().await?,
+                &seed.cancel,
+            ),
         };
         Ok(Site {
             hosts: unless_interrupted(cancel, Hosts::connect(&engine(config)))

@@ -63,7 +63,7 @@ pub(crate) fn refuse_tiered(holdings: &[(String, Holdings)], work: &str) -> Resu
             let text = format!(
                 "topic {name} uses tiered storage, which a {work} must not touch and Kafka does not start without"
             );
-            Err(Error::new(Outcome::Refused, text).hint("`kbo verify --deep` checks what the backup holds"))
+            Err(Error::new(Outcome::Refused, text).hint("`kbo verify --deep` checks what the backup holds, and `kbo capture` makes a seed for branches from the running cluster"))
         }
     }
 }

@@ -121,6 +121,19 @@ impl Capture {
         let (output, cluster, begun) = (self.create(&file)?, self.connect()?, Timestamp::now());
         let mut selection = Selection::of(self, &cluster)?;
         let mut warnings = Vec::from_iter(selection.warnings());
+        if selection.topics.is_empty() {
+            let text = "Kafka shows no topic: it has none, or the principal may describe none";
+            if self.command_config.is_some() {
+                return Err(
+                    Error::new(Outcome::Refused, text).hint("grant READ, DESCRIBE and DESCRIBE_CONFIGS on the topics")
+                );
+            }
+            warnings.push(text.to_owned());
+        } else if selection.groups.is_empty() && self.command_config.is_some() {
+            warnings.push(
+                "Kafka shows no group of these topics; it hides those on which the principal lacks DESCRIBE".to_owned(),
+            );
+        }
         warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         let (topics, bytes) = (counted(selection.topics.len(), "topic"), selection.bytes);
         watch(DrillEvent::Step {

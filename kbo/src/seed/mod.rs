@@ -147,6 +147,7 @@ impl Seed {
     /// Fails if it is damaged.
     pub async fn contents(&self) -> Result<Contents, Error> {
         let (id, Self { backup, cancel, .. }) = (self.id().clone(), self.clone());
+        let argument = kbo_core::text::quoted(&self.to_string());
         blocking(move || {
             let picture = look(
                 &*backup,
@@ -155,7 +156,12 @@ impl Seed {
                     cancel: &|| cancel.is_asked(),
                 },
             )?;
-            Ok(Contents { id, backup, picture })
+            Ok(Contents {
+                id,
+                backup,
+                picture,
+                argument,
+            })
         })
         .await
     }
@@ -207,11 +213,7 @@ impl Seed {
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
-        let state = std::env::var_os("XDG_STATE_HOME")
-            .map(PathBuf::from)
-            .filter(|folder| folder.is_absolute());
-        let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
-        let maps = replay.maps.clone().or(state.map(|folder| folder.join("kbo/replays")));
+        let maps = replay.maps.clone().or_else(|| Some(state_folder()?.join("replays")));
         let maps =
             maps.ok_or_else(|| Error::usage("there is no folder for the offset map").hint("name one with --maps"))?;
         let Contents { backup, picture, .. } = self.contents().await?;
@@ -227,6 +229,15 @@ impl Seed {
         stem.parse::<kbo_core::ids::BackupName>()
             .map_or_else(|_| "seed".to_owned(), |name| name.to_string())
     }
+}
+
+/// Where kbo keeps for seeds what a cluster has in its store.
+pub(crate) fn state_folder() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|folder| folder.is_absolute());
+    let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
+    Some(state?.join("kbo"))
 }
 
 impl fmt::Display for Seed {

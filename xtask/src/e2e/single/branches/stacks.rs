@@ -34,8 +34,7 @@ struct Stack<'a>(Project<'a>);
 
 impl<'a> Stack<'a> {
     fn new(project: Project<'a>, services: &str) -> Result<Self> {
-        // Unless the file speaks of Kafka, `remove --all` also takes the branches of the clusters of other cases.
-        let text = format!("# Kafka is a branch.\nservices: {services}").replace("IMAGE", &project.node.image);
+        let text = format!("services: {services}").replace("IMAGE", &project.node.image);
         fs::write(project.folder.join("compose.yml"), text)?;
         let stack = Self(project);
         save_seed(&stack.0.kbo, &["--image", &stack.0.node.image])?;
@@ -71,7 +70,12 @@ impl<'a> Stack<'a> {
         let mounts = "--format={{range .Mounts}}{{.Name}} {{end}}";
         let volumes = node.docker(&["inspect", mounts, host, door.trim()])?;
         ensure!(!volumes.trim().is_empty(), "{host} has no volume");
-        self.0.kbo.expect(0, &["branches", "remove", "--all"])?;
+        for _ in 0..2 {
+            self.0
+                .kbo
+                .expect(0, &["branches", "remove", "--all"])?
+                .says("of files in this folder")?;
+        }
         wait_until("the containers and volumes of the branches are gone", SOON, || {
             let left = node.docker(&["ps", "--all", "--format={{.Names}}"])? + &node.docker(&["volume", "ls"])?;
             Ok(!left.contains(host) && !volumes.split_whitespace().any(|name| left.contains(name)))
