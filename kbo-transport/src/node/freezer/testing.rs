@@ -33,7 +33,7 @@ impl Frozen {
 
     fn new(hierarchy: &Path, test: &str) -> Option<Self> {
         let is_two = hierarchy.join("cgroup.controllers").exists();
-        let is_one = hierarchy.ends_with("freezer");
+        let is_one = hierarchy.ends_with("freezer") && hierarchy.join("tasks").exists();
         if !is_one && !is_two {
             return None;
         }
