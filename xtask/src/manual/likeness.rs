@@ -7,8 +7,10 @@ use regex_lite::{Captures, Regex};
 /// Lines that only a slow run prints.
 const PASSING: &str = r"(?m)^ +waiting for [^(]*\(\d+ s so far\)\n|^ +that took \d+ s\n|^waiting up to \d+ s: .*\n(  .*\n)*|^ +.*B/s.*\n|^ +\S+ its broker waited in vain[\s\S]*?that\s+wait\n";
 
-/// What varies, in the order in which it is masked.
-const VARYING: [&str; 11] = [
+/// What varies, in the order in which it is masked. A group named `kept` only says where.
+const VARYING: [&str; 12] = [
+    // A partition's leader epoch counts the restarts that earlier pages caused.
+    r"(?<kept>EPOCH START END HIGH WATERMARK RECORDS SIZE (\S+ ){5})\d+",
     r"\d{8}T\d{6}Z(-\d+)?",
     r"\d{4}[-/]\d\d[-/]\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z| UTC)?)?|\d\d:\d\d:\d\d\.\d+",
     // The versions of kbo, Kafka and Docker, but no address.
@@ -49,7 +51,7 @@ pub(super) fn essence(output: &str) -> Vec<String> {
         if found[0].starts_with("kbo_") {
             found[0].to_owned()
         } else {
-            "#".to_owned()
+            format!("{}#", found.name("kept").map_or("", |kept| kept.as_str()))
         }
     };
     let masked = MASKS
