@@ -92,7 +92,11 @@ impl Write for Feed {
 
 /// Creates a pipe and returns both ends.
 pub(crate) fn pipe() -> (Filler, Drain) {
-    let (full, full_out) = sync_channel(DEPTH);
+    with_depth(DEPTH)
+}
+
+pub(crate) fn with_depth(depth: usize) -> (Filler, Drain) {
+    let (full, full_out) = sync_channel(depth);
     let (empty, empty_out) = channel();
     let drain = Drain {
         full: full_out,

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
+use std::io::{self, Write};
 
 use rustix::fs::{Advice, fadvise};
 
@@ -14,6 +15,25 @@ const SMALL: u64 = 1 << 20;
 const STEP: u64 = 8 << 20;
 /// Bytes that are written after a file before it counts as being on the disk.
 const LAG: u64 = 48 << 20;
+
+/// Appends to a single file, and follows it.
+pub(crate) struct Appender<'a>(&'a File, WriteBehind);
+
+impl<'a> Appender<'a> {
+    pub(crate) fn new(file: &'a File) -> Self {
+        Self(file, WriteBehind::default())
+    }
+}
+
+impl Write for Appender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).inspect(|count| self.1.wrote(self.0, *count as u64))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 /// Follows files that are written one after the other.
 #[derive(Default)]

@@ -11,10 +11,13 @@ use kbo_core::topics::Metadata;
 use super::packer::Packer;
 use super::tar::Tar;
 use super::{Options, Output, compress};
-use crate::disk::pipe::pipe;
+use crate::disk::pipe;
 use crate::error::Error;
 use crate::format::file_list::{self, OnDisk};
 use crate::format::tar::{Item, ItemKind};
+
+/// Buffers that hold a whole segment, so that it is compressed while the next one is fetched.
+const DEPTH: usize = 16;
 
 /// Takes the entries of a log dir. The files of a folder must follow it, in the order of their names.
 pub(crate) struct Entries<'a> {
@@ -61,7 +64,7 @@ pub(crate) fn write<E: From<Error>>(
     time: Timestamp,
     fill: impl FnOnce(&mut Entries<'_>) -> Result<Metadata, E>,
 ) -> Result<ArchiveReport, E> {
-    let (list, (filler, mut drain)) = (OnDisk::at(scratch.to_owned())?, pipe());
+    let (list, (filler, mut drain)) = (OnDisk::at(scratch.to_owned())?, pipe::with_depth(DEPTH));
     let (sender, summary) = std::sync::mpsc::channel::<super::PackSummary>();
     std::thread::scope(|scope| {
         let compressor = scope.spawn(move || {

@@ -21,6 +21,7 @@ use super::document::print_manifest;
 use super::durable::{format, io as failed};
 use super::transfer::{Unfinished, opened};
 use crate::disk::hash;
+use crate::disk::write_behind::Appender;
 use crate::error::Error;
 use crate::format::tar::{BLOCK, Item, ItemKind, padding};
 use crate::node::writer::memory;
@@ -68,7 +69,8 @@ impl CaptureFile {
         file.seek(SeekFrom::Start(HEAD as u64)).map_err(failed("write", path))?;
         let mut manifest =
             manifest(begun, &log_dir::id_text(cluster)).map_err(|error| format(path, error.to_string()))?;
-        let report = memory::write::<E>(&mut file, &temp.with_extension("list"), begun, |entries| {
+        let mut archive = Appender::new(file);
+        let report = memory::write::<E>(&mut archive, &temp.with_extension("list"), begun, |entries| {
             let mut dir = LogDir::new(entries, cluster, begun);
             fill(&mut dir)?;
             Ok(dir.finish()?)
