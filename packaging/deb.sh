@@ -1,6 +1,7 @@
 # Makes the Debian package $OUT from the release folder $TREE. `cargo xtask dist` runs it in an empty folder.
 doc=usr/share/doc/kbo
 install -D "$TREE/bin/kbo" usr/bin/kbo
+cp -r "$TREE/libexec" usr
 install -Dm644 -t usr/share/man/man1 "$TREE"/man/*.1
 gzip -9n usr/share/man/man1/*
 install -Dm644 "$TREE/completions/kbo.bash" usr/share/bash-completion/completions/kbo

@@ -3,6 +3,7 @@
 pack() { tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$@"; }
 umask 022
 install -D "$TREE/bin/kbo" root/usr/bin/kbo
+[ ! -d "$TREE/libexec" ] || cp -r "$TREE/libexec" root/usr
 install -Dm644 "$TREE/LICENSE" root/usr/share/doc/kbo/copyright
 mkdir -p root/etc/ssl/certs root/root root/backups
 mkdir -m 1777 root/tmp

@@ -55,6 +55,11 @@ impl Program {
         }
     }
 
+    /// The file from which containers get their program.
+    pub(crate) fn source(&self) -> &Path {
+        self.file().unwrap_or(kbo_transport::carriers::running_program())
+    }
+
     /// Starts it as the agent of a node on this machine.
     pub(crate) fn agent(&self) -> Result<ChildCarrier, Error> {
         match self.file() {

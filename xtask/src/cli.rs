@@ -35,7 +35,7 @@ enum Task {
     Reference(crate::reference::Args),
     /// Run the manual's sessions on a real Kafka and compare or rewrite their output, or build its site.
     Manual(crate::manual::Args),
-    /// Build the packages: .tar.zst and .deb, with a static binary, manual pages, completions, units and examples.
+    /// Build the packages: .tar.zst, .deb, container image, wheel, jar and npm package.
     Dist(crate::dist::Args),
     /// Run real Kafka clusters on this machine to try kbo.
     Lab {

@@ -114,6 +114,12 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
         return Ok(Outcome::Interrupted.exit_code());
     }
     let mut command = tokio::process::Command::new(program);
+    // A command that keeps no state runs without a temporary folder too.
+    let state = tempfile::TempDir::with_prefix("kbo-state-");
+    match &state {
+        Ok(folder) => command.env("KBO_STATE_DIR", folder.path()),
+        Err(_) => command.env_remove("KBO_STATE_DIR"),
+    };
     let mut child = command
         .args(arguments)
         .env("KAFKA_BOOTSTRAP_SERVERS", branch.address())

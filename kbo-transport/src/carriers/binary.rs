@@ -9,6 +9,9 @@ use std::sync::{Mutex, PoisonError};
 use kbo_archive::disk::hash::{self, Hasher};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
+/// How a program for macOS begins.
+const MACH_O: &[u8] = b"\xcf\xfa\xed\xfe";
+
 /// An agent program on this machine.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentBinary<D = ()> {
@@ -34,9 +37,8 @@ struct Version {
     changed: (i64, i64),
 }
 
-/// The program that was hashed last. All nodes get the same one, so a cluster of a hundred nodes needs one digest, not
-/// a hundred.
-static LAST: Mutex<Option<(Version, HashedBinary)>> = Mutex::new(None);
+/// The programs that have been hashed, so that a cluster of a hundred nodes needs one digest for each architecture.
+static HASHED: Mutex<Vec<(Version, HashedBinary)>> = Mutex::new(Vec::new());
 
 impl AgentBinary {
     /// The program for a node.
@@ -69,14 +71,13 @@ impl HashedBinary {
             changed: (meta.ctime(), meta.ctime_nsec()),
         };
         // Locked while hashing, so that concurrent callers wait for the first digest instead of calculating their own.
-        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((known, binary)) = &*last
-            && *known == version
-        {
+        let mut hashed = HASHED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, binary)) = hashed.iter().find(|(known, _)| *known == version) {
             return Ok(binary.clone());
         }
         let binary = Self::linked(path, &file, sha256)?;
-        *last = Some((version, binary.clone()));
+        hashed.retain(|(known, _)| known.path != path);
+        hashed.push((version, binary.clone()));
         Ok(binary)
     }
 
@@ -99,7 +100,7 @@ impl<D> AgentBinary<D> {
                 path: path.to_owned(),
                 size: file.metadata()?.size(),
                 sha256: digest(file)?,
-                machine: elf_machine(&head[..length]),
+                machine: elf_machine(&head[..length]).or(head.starts_with(MACH_O).then_some("macOS")),
                 libraries: vec![],
             })
         };
@@ -110,8 +111,17 @@ impl<D> AgentBinary<D> {
         Ok(binary)
     }
 
+    /// The program that takes its place on `machine`; `None` if it runs there itself. Every carrier chooses by this.
+    ///
+    /// # Errors
+    /// [`NodeErrorKind::Agent`] if its package has none for that machine.
+    pub(crate) fn substitute(&self, machine: &str) -> Result<Option<HashedBinary>, NodeError> {
+        let counterpart = |made_for| super::package::counterpart(&self.path, made_for, machine);
+        self.misfit(machine).map(counterpart).transpose()
+    }
+
     /// The architecture that it was built for, if it cannot run on `machine`.
-    pub(crate) fn misfit(&self, machine: &str) -> Option<&'static str> {
+    pub(super) fn misfit(&self, machine: &str) -> Option<&'static str> {
         self.machine.filter(|made_for| !machines(made_for).contains(&machine))
     }
 

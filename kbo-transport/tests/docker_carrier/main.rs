@@ -264,6 +264,22 @@ async fn what_is_not_there_is_named_with_a_hint() {
 }
 
 #[tokio::test]
+async fn a_program_for_another_processor_sends_the_one_of_its_package() {
+    let Some(node) = Node::start() else { return };
+    let (mut settings, package) = (node.settings(&["echo"]), node.dir.path().join("package"));
+    let mut packing = std::process::Command::new("sh");
+    packing
+        .args(["-ec", include_str!("../package.sh"), "sh"])
+        .args([&package, &settings.agent_binary]);
+    assert!(packing.status().unwrap().success());
+    settings.agent_binary = package.join("bin/kbo");
+    let mut pipe = DockerCarrier::new(settings).open().await.unwrap();
+    pipe.writer.write_all(b"it runs").await.unwrap();
+    pipe.writer.shutdown().await.unwrap();
+    assert_eq!(all(&mut pipe).await, "it runs");
+}
+
+#[tokio::test]
 async fn a_dynamic_program_runs_on_its_own_libraries_in_an_image_with_or_without_any() {
     let Some(node) = Node::start() else { return };
     let tar = node.dir.path().join("empty.tar");

@@ -218,6 +218,22 @@ async fn a_program_for_another_processor_is_not_brought() {
 }
 
 #[tokio::test]
+async fn a_program_for_another_processor_sends_the_one_of_its_package() {
+    let Some(sshd) = Sshd::start("") else { return };
+    let (mut settings, package) = (sshd.settings(&["echo"]), sshd.path("package"));
+    let mut packing = Command::new("sh");
+    packing
+        .args(["-ec", include_str!("../package.sh"), "sh"])
+        .args([&package, &settings.agent_binary]);
+    assert!(packing.status().unwrap().success());
+    settings.agent_binary = package.join("bin/kbo");
+    let mut pipe = SshCarrier::new(settings).open().await.unwrap();
+    pipe.writer.write_all(b"it runs").await.unwrap();
+    pipe.writer.shutdown().await.unwrap();
+    assert_eq!(read_all(&mut pipe).await.unwrap(), b"it runs");
+}
+
+#[tokio::test]
 async fn without_a_hash_tool_on_the_node_the_program_is_read_back() {
     let Some(sshd) = Sshd::start("") else { return };
     let tools = sshd.path("tools");

@@ -1,6 +1,5 @@
 //! Gets a backup into the container of the branches, unless it is there.
 
-use std::path::Path;
 use std::time::Duration;
 
 use kbo_archive::topics::{Blueprint, Opened, Watch};
@@ -178,7 +177,7 @@ impl Source<'_> {
             Self::File(seed) => seed.vetted_image(broker, other_image)?,
         };
         let pulled = unless_interrupted(cancel, hosts.pull(&image)).await?.map_err(failed)?;
-        let program = site.program.file().unwrap_or(Path::new("/proc/self/exe"));
+        let program = site.program.source();
         let mut host = hosts
             .open(&site.owner, &pulled, network, program, cancel)
             .await

@@ -163,7 +163,7 @@ impl Cluster {
         let (manifest, warnings) = startable(backup.manifest())?;
         let images = manifest.nodes.iter().map(|node| image(node, drill.image.as_deref()));
         let images: Vec<String> = images.collect::<Result<BTreeSet<_>, _>>()?.into_iter().collect();
-        let program = self.0.program.file().unwrap_or(Path::new("/proc/self/exe"));
+        let program = self.0.program.source();
         let title = "preparing the containers";
         watch(DrillEvent::Step { title, bytes: 0 });
         let (on, host, _relay) = self.unless_interrupted(self.reach(&drill.on, program)).await??;

@@ -25,6 +25,21 @@
       <version>1.21.3</version>
     </dependency>
   </dependencies>
+  <profiles>
+    <profile>
+      <id>with-the-jar</id>
+      <activation>
+        <property><name>kbo.version</name></property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>local.kbo</groupId>
+          <artifactId>kbo-junit</artifactId>
+          <version>${kbo.version}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
   <build>
     <testSourceDirectory>.</testSourceDirectory>
     <plugins>

@@ -69,7 +69,7 @@ done
 
 step "the archive's checksums"
 (cd /dist/tree && sha256sum --strict --quiet -c SHA256SUMS)
-[ "$(cd /dist/tree && find . -type f ! -name SHA256SUMS | wc -l)" = "$(wc -l < /dist/tree/SHA256SUMS)" ]
+[ "$(cd /dist/tree && find . -type f ! -path ./SHA256SUMS | wc -l)" = "$(wc -l < /dist/tree/SHA256SUMS)" ]
 
 step "dpkg -r removes all files"
 dpkg -r kbo > /tmp/removed

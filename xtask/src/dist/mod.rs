@@ -1,7 +1,8 @@
 //! `cargo xtask dist`: builds the release packages. For each supported architecture these are a folder, its
-//! `.tar.zst`, a `.deb` and a container image, with signed checksums.
+//! `.tar.zst`, a `.deb`, a container image and a wheel. The jar and the npm package are for all of them. The checksums are signed.
 
 mod check;
+pub(crate) mod languages;
 mod sign;
 mod tree;
 mod ways;
@@ -107,13 +108,9 @@ fn emptied(folder: PathBuf) -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// Builds the packages and returns those for this machine.
-fn make(purpose: For) -> Result<Made> {
-    lab::install(PROGRAMS)?;
-    let folder = crate::target_dir()?.join("dist");
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let epoch = epoch()?;
-    let mut all = vec![];
+/// Builds the program of each platform into `programs/PLATFORM/kbo`, with the checksums by which they know each other.
+fn programs(folder: &Path, purpose: For) -> Result<PathBuf> {
+    let (programs, mut files) = (emptied(folder.join("programs"))?, vec![]);
     for target in TARGETS
         .iter()
         .filter(|target| purpose == For::HandingOut || target.is_here())
@@ -122,54 +119,78 @@ fn make(purpose: For) -> Result<Made> {
             say(&format!("dist: skipping {}: {why}", target.machine()));
             continue;
         }
-        let program = match purpose {
-            For::HandingOut => {
-                say(&format!("dist: building kbo for {}", target.machine()));
-                target.build(epoch)?
-            }
-            For::Trying => stripped(&folder)?,
-        };
-        let tree = tree::make(&folder, target, &program)?;
-        let archive = tree::pack(&tree, epoch, purpose)?;
+        let file = emptied(programs.join(target.platform()))?.join("kbo");
+        if purpose == For::HandingOut {
+            say(&format!("dist: building kbo for {}", target.machine()));
+            fs::copy(target.build(epoch()?)?, &file)?;
+        } else {
+            output(Command::new("strip").arg("-o").arg(&file).arg(test::kbo_program()?))?;
+        }
+        files.push(file);
+    }
+    tree::sums(&programs, files.iter())?;
+    Ok(programs)
+}
+
+/// The same with only the program that the other tests run.
+pub(crate) fn programs_of_the_tests(folder: &Path) -> Result<PathBuf> {
+    programs(folder, For::Trying)
+}
+
+/// A script of `packaging`, which works in the folder `stage`.
+fn script(path: &str, stage: &Path) -> Result<Command> {
+    let mut sh = Command::new("sh");
+    sh.arg("-eu").arg(lab::workspace()?.join(path)).current_dir(stage);
+    sh.env("VERSION", env!("CARGO_PKG_VERSION"))
+        .env("SOURCE_DATE_EPOCH", epoch()?.to_string());
+    Ok(sh)
+}
+
+/// Builds the packages and returns those for this machine.
+fn make(purpose: For) -> Result<Made> {
+    lab::install(PROGRAMS)?;
+    let folder = crate::target_dir()?.join("dist");
+    let programs = programs(&folder, purpose)?;
+    let (mut here, mut packages) = (None, vec![]);
+    for target in TARGETS
+        .iter()
+        .filter(|target| programs.join(target.platform()).exists())
+    {
+        let tree = tree::make(&folder, target, &programs)?;
+        let archive = tree::pack(&tree, epoch()?, purpose)?;
         let version = env!("CARGO_PKG_VERSION");
         let deb = folder.join(format!("kbo_{version}_{}.deb", target.debian));
         let image = folder.join(format!("kbo-{version}-{}-image.tar.gz", target.machine()));
-        for (script, out) in [("packaging/deb.sh", &deb), ("packaging/image.sh", &image)] {
+        for (path, out) in [("packaging/deb.sh", &deb), ("packaging/image.sh", &image)] {
             let stage = emptied(folder.join("stage"))?;
-            let mut sh = Command::new("sh");
-            sh.arg("-eu").arg(lab::workspace()?.join(script)).current_dir(&stage);
-            sh.envs([
-                ("VERSION", version),
-                ("ARCH", target.debian),
-                ("IMAGE", purpose.image()),
-            ]);
+            let mut sh = script(path, &stage)?;
+            sh.env("ARCH", target.debian).env("IMAGE", purpose.image());
             sh.env("TRYING", if purpose == For::Trying { "yes" } else { "" });
-            sh.env("SOURCE_DATE_EPOCH", epoch.to_string());
             output(sh.env("TREE", &tree).env("OUT", out))?;
             fs::remove_dir_all(stage)?;
         }
-        for file in [&archive, &deb, &image] {
-            let bytes = fs::metadata(file)
-                .with_context(|| format!("cannot read the size of {}", file.display()))?
-                .len();
-            say(&format!("dist: {} ({} kB)", file.display(), bytes / 1000));
-        }
-        all.push((
-            target.is_here(),
-            Made {
+        packages.extend([&archive, &deb, &image].map(PathBuf::clone));
+        if target.is_here() {
+            here = Some(Made {
                 tree,
                 archive,
                 deb,
                 image,
-            },
-        ));
+            });
+        }
     }
-    tree::sums(
-        &folder,
-        all.iter().flat_map(|(_, made)| [&made.archive, &made.deb, &made.image]),
-    )?;
+    let of_languages = match purpose {
+        For::HandingOut => languages::add(&mut packages, &programs, &folder),
+        // The suite single tests these.
+        For::Trying => Ok(()),
+    };
+    for file in &packages {
+        let meta = fs::metadata(file).with_context(|| format!("cannot read the size of {}", file.display()))?;
+        say(&format!("dist: {} ({} kB)", file.display(), meta.len() / 1000));
+    }
+    tree::sums(&folder, packages.iter())?;
     sign::packages(&folder)?;
-    let here = all.into_iter().find(|(is_here, _)| *is_here).map(|(_, made)| made);
+    of_languages?;
     here.context("nothing was built for this machine")
 }
 
@@ -178,12 +199,19 @@ impl Target {
         self.triple.split('-').next().unwrap_or(self.triple)
     }
 
+    fn platform(&self) -> String {
+        format!("linux-{}", self.machine())
+    }
+
     fn is_here(&self) -> bool {
         self.machine() == std::env::consts::ARCH
     }
 
     /// Returns what is missing to build for this architecture; `None` if nothing is.
     fn lacks(&self) -> Result<Option<String>> {
+        if self.is_here() {
+            return Ok(None);
+        }
         let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
         if !Path::new(sysroot.trim())
             .join("lib/rustlib")
@@ -196,11 +224,10 @@ impl Target {
                 self.triple
             )));
         }
-        let has_linker = self.is_here()
-            || Command::new(self.linker)
-                .arg("--version")
-                .output()
-                .is_ok_and(|told| told.status.success());
+        let has_linker = Command::new(self.linker)
+            .arg("--version")
+            .output()
+            .is_ok_and(|told| told.status.success());
         Ok((!has_linker).then(|| format!("the linker {} is not installed", self.linker)))
     }
 
@@ -230,18 +257,6 @@ impl Target {
         }
         Ok(crate::target_dir()?.join(self.triple).join("release/kbo"))
     }
-}
-
-/// Returns the program that the other tests run, without debug information, as in a release.
-fn stripped(folder: &Path) -> Result<PathBuf> {
-    let program = folder.join("kbo");
-    let mut strip = Command::new("strip");
-    strip
-        .args(["--strip-debug", "-o"])
-        .arg(&program)
-        .arg(test::kbo_program()?);
-    output(&mut strip)?;
-    Ok(program)
 }
 
 /// Timestamp for all packaged files. It is the time of the commit, so that the same commit results in the same

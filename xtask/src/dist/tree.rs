@@ -21,10 +21,13 @@ const COPIED: &[(&str, &str)] = &[
 ];
 
 /// Collects all files of the release in one folder, with their checksums.
-pub(super) fn make(folder: &Path, target: &Target, program: &Path) -> Result<PathBuf> {
+pub(super) fn make(folder: &Path, target: &Target, programs: &Path) -> Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let tree = emptied(folder.join(format!("kbo-{version}-{}-linux", target.machine())))?;
+    let program = &programs.join(target.platform()).join("kbo");
     is_static(program)?;
+    copy(programs, &tree.join("libexec/kbo"))?;
+    fs::remove_dir_all(tree.join("libexec/kbo").join(target.platform()))?;
     copy(program, &tree.join("bin/kbo"))?;
     // A program for another architecture does not run here, so this machine's build generates its manual pages.
     let speaker = if target.is_here() {

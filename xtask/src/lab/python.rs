@@ -8,12 +8,11 @@ use super::paths;
 use super::shell::Cmd;
 
 /// Modules, each with the package that has it.
-const PACKAGES: [(&str, &str); 4] = [
+const PACKAGES: [(&str, &str); 3] = [
     ("confluent_kafka", "confluent-kafka==2.16.1"),
     ("testcontainers", "testcontainers==4.15.0"),
     // Its module for Kafka imports this without asking for it.
     ("testcontainers", "packaging"),
-    ("xdist", "pytest-xdist==3.8.0"),
 ];
 
 /// Returns the command that starts the lab's client on librdkafka.

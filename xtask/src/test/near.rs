@@ -18,6 +18,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
     ("kbo/src/branch/", &["branches_serve_the_backup"]),
     ("kbo-transport/src/branch/", &["branches_serve_the_backup"]),
+    ("packaging/languages/", &["packages_give"]),
     ("kbo/src/seed/", &["captures_serve"]),
     ("kbo-archive/src/store/capture/", &["captures_serve"]),
     ("kbo/src/drill/", &["a_rehearsal_passes_a_sound"]),

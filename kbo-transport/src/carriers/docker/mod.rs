@@ -102,7 +102,7 @@ impl DockerSettings {
             dirs,
             extra_dirs: Vec::new(),
             socket_on_engine: None,
-            agent_binary: PathBuf::from("/proc/self/exe"),
+            agent_binary: super::running_program().into(),
             agent_args: vec!["agent".into()],
             helper_image: None,
             planned: None,
@@ -187,21 +187,26 @@ impl DockerCarrier {
         dirs.iter().filter(is_placed).cloned().collect()
     }
 
-    /// Checks that the program was built for the architecture of the engine's machine.
-    async fn check_machine(&self, docker: &Docker, binary: &AgentBinary) -> Result<SystemVersion, NodeError> {
+    /// The program for the engine's machine, and the engine's version.
+    async fn program_for(&self, docker: &Docker, program: PathBuf) -> Result<(AgentBinary, SystemVersion), NodeError> {
         let version = docker
             .version()
             .await
             .map_err(|error| self.error("get its version", &error))?;
-        if let Some(machine) = &version.arch
-            && let Some(made_for) = binary.misfit(machine)
-        {
-            let engine = self.describe();
-            let text = format!("{engine}: the engine's machine is {machine}, but this kbo was built for {made_for}");
-            let hint = format!("kbo copies itself to the nodes: run a kbo built for {machine}");
-            return Err(NodeError::new(NodeErrorKind::Agent, text).hint(hint));
-        }
-        Ok(version)
+        let machine = version.arch.clone();
+        let choosing = tokio::task::spawn_blocking(move || {
+            let binary = AgentBinary::of(&program)?;
+            let fitting = machine.map_or(Ok(None), |machine| binary.substitute(&machine))?;
+            fitting.map_or(Ok(binary), |fitting| AgentBinary::of(&fitting.path))
+        });
+        let chosen = choosing
+            .await
+            .map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))?;
+        let binary = chosen.map_err(|error| NodeError {
+            message: format!("{}: {}", self.describe(), error.message),
+            ..error
+        })?;
+        Ok((binary, version))
     }
 
     /// Removes helpers of this node that are not running. A running one may still have to undo an interrupted run.
@@ -428,15 +433,10 @@ impl Carrier for DockerCarrier {
 
 impl DockerCarrier {
     async fn open_helper(&mut self, may_mount: bool) -> Result<AgentPipe, NodeError> {
-        let path = self.settings.agent_binary.clone();
-        let reading = tokio::task::spawn_blocking(move || AgentBinary::of(&path));
-        let docker = engine::connect(&self.settings).await;
-        let binary = reading
-            .await
-            .map_err(|error| NodeError::new(NodeErrorKind::Agent, error.to_string()))??;
-        let docker = docker?;
-        let (fits, node) = tokio::join!(self.check_machine(&docker, &binary), self.inspect(&docker));
-        let (version, node) = (fits?, node?);
+        let docker = engine::connect(&self.settings).await?;
+        let program = self.program_for(&docker, self.settings.agent_binary.clone());
+        let (program, node) = tokio::join!(program, self.inspect(&docker));
+        let ((binary, version), node) = (program?, node?);
         if self.ways.sockets().is_empty() {
             let found = match &self.settings.socket_on_engine {
                 Some(socket) => vec![socket.clone()],

@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 
 use super::{DockerCarrier, DockerSettings, attach, engine, helper, planned};
 use crate::carriers::AgentPipe;
-use crate::carriers::binary::AgentBinary;
 use crate::engine_api::containers;
 
 /// Time for the engine to remove a container, and the gigabytes in its volume.
@@ -62,8 +61,7 @@ impl Throwaway {
         program: &Path,
         argument: &str,
     ) -> Result<AgentPipe, NodeError> {
-        let binary = AgentBinary::of(program)?;
-        self.carrier.check_machine(&self.docker, &binary).await?;
+        let (binary, _) = self.carrier.program_for(&self.docker, program.into()).await?;
         body["Entrypoint"] = json!([format!("/{}", helper::PROGRAM)]);
         body["Env"] = json!(super::program::environment());
         body["Cmd"] = json!([argument]);
@@ -90,8 +88,7 @@ impl Throwaway {
         program: &Path,
         argument: &str,
     ) -> Result<(), NodeError> {
-        let binary = AgentBinary::of(program)?;
-        self.carrier.check_machine(&self.docker, &binary).await?;
+        let (binary, _) = self.carrier.program_for(&self.docker, program.into()).await?;
         body["Entrypoint"] = json!(super::program::command_beside_others(&binary));
         if !binary.libraries.is_empty() {
             // What the image preloads is made for another C library.

@@ -7,8 +7,8 @@ mod arrival;
 mod job;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -35,6 +35,8 @@ pub struct PodCarrier {
     node: Node,
     container: Option<String>,
     program: PathBuf,
+    /// Takes its place once a pod has shown another architecture.
+    chosen: Mutex<Option<PathBuf>>,
     job: Mutex<Option<Arc<Job>>>,
     jobs: Helpers,
 }
@@ -45,6 +47,8 @@ struct Job {
     name: String,
     /// Its pod, once one has run.
     pod: Mutex<Option<String>>,
+    /// The architecture of that pod, if the program does not fit it.
+    other_machine: OnceLock<String>,
     has_served: AtomicBool,
     presence: Presence,
 }
@@ -85,7 +89,8 @@ impl PodCarrier {
             kubectl,
             node,
             container,
-            program: program.unwrap_or_else(|| "/proc/self/exe".into()),
+            program: program.unwrap_or_else(|| super::running_program().into()),
+            chosen: Mutex::default(),
             job: Mutex::default(),
             jobs: Helpers::default(),
         }
@@ -218,20 +223,19 @@ impl PodCarrier {
                     let text = format!("kubectl exec into {pod} has failed: {}", complaints.text());
                     return Err(NodeError::new(NodeErrorKind::Unreachable, text));
                 }
-                machine => self.upload(pod, machine, program).await?,
+                machine if program.misfit(machine).is_some() => {
+                    let machine = job.other_machine.get_or_init(|| printable(machine.as_bytes()));
+                    return Err(failed(format!(
+                        "the pod {pod} runs on {machine}, which its program does not fit"
+                    )));
+                }
+                _ => self.upload(pod, program).await?,
             }
         }
         Err(failed(format!("the pod {pod} does not take the agent's program")))
     }
 
-    async fn upload(&self, pod: &str, machine: &str, program: &HashedBinary) -> Result<(), NodeError> {
-        if let Some(made_for) = program.misfit(machine) {
-            let machine = printable(machine.as_bytes());
-            return Err(failed(format!(
-                "this kbo is built for {made_for}, and the pod runs on {machine}"
-            ))
-            .hint(format!("run a kbo for {machine}, for example in a pod")));
-        }
+    async fn upload(&self, pod: &str, program: &HashedBinary) -> Result<(), NodeError> {
         for (name, file) in job::files(program) {
             let mut child = self
                 .kubectl
@@ -259,12 +263,8 @@ impl PodCarrier {
         }
         Ok(())
     }
-}
 
-#[async_trait]
-impl Carrier for PodCarrier {
-    async fn open(&self) -> Result<AgentPipe, NodeError> {
-        let path = self.program.clone();
+    async fn open_with(&self, path: PathBuf) -> Result<AgentPipe, NodeError> {
         let program = kbo_archive::store::on_thread(move || HashedBinary::hashed(&path)).await;
         let program = program.map_err(|error| failed(error.to_string()))??;
         let new = || {
@@ -274,6 +274,7 @@ impl Carrier for PodCarrier {
                 kubectl: self.kubectl.clone(),
                 name: format!("kbo-{}-{}", &pod[pod.len().saturating_sub(40)..], &unique_tag()[..8]),
                 pod: Mutex::default(),
+                other_machine: OnceLock::new(),
                 has_served: AtomicBool::new(false),
                 presence: self.jobs.presence(),
             })
@@ -287,6 +288,24 @@ impl Carrier for PodCarrier {
         }
         let pod = known.insert(self.provide(&job, &program).await?);
         self.enter(&job, pod, &program).await
+    }
+}
+
+#[async_trait]
+impl Carrier for PodCarrier {
+    async fn open(&self) -> Result<AgentPipe, NodeError> {
+        let mut chosen = self.chosen.lock().await;
+        let opened = self.open_with(chosen.as_ref().unwrap_or(&self.program).clone()).await;
+        // Only a pod tells its architecture, but its Job already has the digest of a program.
+        let misfit = self.job.lock().await.take_if(|job| job.other_machine.get().is_some());
+        let Some(machine) = misfit.and_then(|job| job.other_machine.get().cloned()) else {
+            return opened;
+        };
+        let program = self.program.clone();
+        let choosing = kbo_archive::store::on_thread(move || HashedBinary::hashed(&program)?.substitute(&machine));
+        let fitting = choosing.await.map_err(|error| failed(error.to_string()))??;
+        *chosen = fitting.map(|binary| binary.path);
+        self.open_with(chosen.as_ref().unwrap_or(&self.program).clone()).await
     }
 
     fn describe(&self) -> String {

@@ -17,14 +17,14 @@ use crate::linked::{LIBRARY_PATH, LOADER};
 
 /// The words that start `file`, which is installed as `path` or is about to be. Both are quoted for a shell. The loader and the libraries
 /// of a program are in the folder `path.lib`.
-pub(super) fn launch(binary: &HashedBinary, path: &str, file: &str) -> String {
+fn launch(binary: &HashedBinary, path: &str, file: &str) -> String {
     match binary.libraries.is_empty() {
         true => file.to_owned(),
         false => format!("{path}.lib/{LOADER} {LIBRARY_PATH} {path}.lib {file}"),
     }
 }
 
-/// Finds the agent's program on the node, or uploads it. Returns its path on the node.
+/// Finds the agent's program on the node, or uploads it. Returns the words that start it.
 pub(super) fn install(shell: &dyn Shell, settings: &SshSettings, binary: &HashedBinary) -> Result<String, NodeError> {
     let node = Node {
         shell,
@@ -32,30 +32,35 @@ pub(super) fn install(shell: &dyn Shell, settings: &SshSettings, binary: &Hashed
         binary,
         tag: crate::carriers::unique_tag(),
     };
+    let words = |path: &str| {
+        tracing::debug!(node = %settings.peer(), program = %path, "starting the agent");
+        launch(binary, &quote(path), &quote(path))
+    };
     let mut refusals: Vec<(String, String)> = Vec::new();
     // Each round excludes one more directory. The limit protects against a node that returns nonsense.
     for _ in 0..settings.agent_dirs.len() + 4 {
         let skip: Vec<&str> = refusals.iter().map(|(folder, _)| folder.as_str()).collect();
         let survey = node.survey(&skip)?;
+        let of_node = |error: NodeError| NodeError {
+            hint: error.hint,
+            ..settings.error(error.kind, error.message)
+        };
         if let Some(machine) = &survey.machine
-            && let Some(made_for) = binary.misfit(machine)
+            && let Some(fitting) = binary.substitute(machine).map_err(of_node)?
         {
-            let text = format!("the node is {machine}, but this kbo was built for {made_for}");
-            return Err(settings.error(NodeErrorKind::Agent, text).hint(format!(
-                "kbo copies itself to the nodes: run a kbo built for {machine}, on a machine of that architecture"
-            )));
+            return install(shell, settings, &fitting);
         }
         for folder in survey.found {
             // If the node has no tool for hashing, read the file and hash it here.
             let path = format!("{folder}/{}", binary.name());
             if !survey.unhashed || node.is_intact(&path)? {
-                return Ok(path);
+                return Ok(words(&path));
             }
         }
         refusals.extend(survey.refusals);
         let Some(folder) = survey.usable else { break };
         match node.push(&folder)? {
-            Ok(path) => return Ok(path),
+            Ok(path) => return Ok(words(&path)),
             Err(why) => {
                 if survey.made {
                     node.run(&format!("rmdir {}", quote(&folder)))?;

@@ -150,7 +150,7 @@ impl SshSettings {
             become_root: false,
             agent_dirs: Vec::new(),
             // Not the path by which it was started, since that file may have been replaced.
-            agent_binary: PathBuf::from("/proc/self/exe"),
+            agent_binary: super::running_program().into(),
             agent_args: vec!["agent".into()],
             probe_args: vec!["--version".into()],
             connect_timeout: Duration::from_secs(10),
@@ -309,13 +309,8 @@ impl Job {
 
     /// Installs the agent. Returns the command that starts it.
     fn install(&self, shell: &dyn command::Shell, binary: &HashedBinary) -> Result<String, NodeError> {
-        let path = install::install(shell, &self.settings, binary)?;
-        tracing::debug!(node = %self.settings.peer(), program = %path, "starting the agent");
-        let quoted = quote::quote(&path);
-        Ok(command::agent(
-            &self.settings,
-            &install::launch(binary, &quoted, &quoted),
-        ))
+        let words = install::install(shell, &self.settings, binary)?;
+        Ok(command::agent(&self.settings, &words))
     }
 
     /// Connects, and hashes the agent's program meanwhile.

@@ -1,6 +1,7 @@
 //! Branches serve their backup, keep to themselves, and go when nobody needs them.
 
 mod addresses;
+mod languages;
 mod likeness;
 mod owners;
 mod stacks;
@@ -22,6 +23,12 @@ use crate::lab::{Image, Single, hosts_of_branches};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("branches_serve_the_backup_and_change_nothing_but_themselves", private).step_of(RESTORES),
+    Case::new("packages_give_python_java_and_node_a_branch", languages::layers),
+    Case::new(
+        "packages_pass_the_parallel_tests_of_the_manual",
+        languages::of_the_manual,
+    )
+    .long(),
     Case::new("branches_are_safe_to_forget", forgotten).long(),
     Case::new("branches_never_get_the_same_port", addresses::of_this_machine).long(),
     Case::new(

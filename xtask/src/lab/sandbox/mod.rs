@@ -32,7 +32,7 @@ const HOST: &str = "10.0.2.2";
 
 /// The variables that a task takes along. A name that ends with `_` is a prefix.
 const VARIABLES: &str = "KBO_ LAB_ RUST_ PROPTEST_ CI TERM NO_COLOR KAFKA_VERSION POWER_CUTS REPORT_SCREENSHOTS SOURCE_DATE_EPOCH \
-    PIP_INDEX_URL";
+    PIP_INDEX_URL NPM_CONFIG_REGISTRY";
 
 /// Why this process has got no sandbox.
 static LACK: OnceLock<Lack> = OnceLock::new();
@@ -177,6 +177,9 @@ fn variables(run: &Path) -> BTreeMap<String, String> {
         ("HOME", "/root"),
         ("LANG", "C.UTF-8"),
         ("PIP_CERT", CERTIFICATES),
+        ("PIP_CACHE_DIR", "/var/cache/lab/pip"),
+        ("NPM_CONFIG_CACHE", "/var/cache/lab/npm"),
+        ("NODE_EXTRA_CA_CERTS", CERTIFICATES),
         ("REQUESTS_CA_BUNDLE", CERTIFICATES),
         (paths::FILES, &files),
     ];

@@ -1,6 +1,8 @@
 //! The test frameworks of others, on branches and on images.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 
@@ -10,14 +12,22 @@ use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Image, Single};
 use crate::manual;
 
-const PAGE: &str = "docs/testing.md";
-const CUSTOMERS: &str = "alice\nbob\ncarol\n";
+pub(super) const PAGE: &str = "docs/testing.md";
+pub(super) const CUSTOMERS: &str = "alice\nbob\ncarol\n";
 
 const IN_PYTHON: &str = "
 import subprocess, sys
 from testcontainers.kafka import KafkaContainer
 with KafkaContainer(sys.argv[1]).with_kraft() as kafka:
     subprocess.run(['kcat', '-b', kafka.get_bootstrap_server(), '-Cqe', '-t', 'customers'], check=True, timeout=60)";
+
+const IN_GO: &str = r#"package shop
+import ("os"; "os/exec"; "testing")
+func TestCustomers(t *testing.T) {
+    kcat := exec.Command("kcat", "-b", branch(t, "seeded"), "-Cqe", "-t", "customers")
+    kcat.Stdout = os.Stdout
+    if err := kcat.Run(); err != nil { t.Fatal(err) }
+}"#;
 
 /// A project of which only the backup `seeded` is left, with Maven's file.
 fn seeded(scene: &Scene) -> Result<Project<'_>> {
@@ -38,7 +48,7 @@ fn copy(project: &Project<'_>, name: &str) -> Result<()> {
 }
 
 /// Runs a command in the project's folder, with kbo in its PATH. It may begin with variables.
-fn run(project: &Project<'_>, command: &[&str]) -> Result<Ran> {
+pub(super) fn run(project: &Project<'_>, command: &[&str]) -> Result<Ran> {
     let kbo = project
         .kbo
         .configured(format!("--chdir={}", project.folder.display()).into());
@@ -47,36 +57,26 @@ fn run(project: &Project<'_>, command: &[&str]) -> Result<Ran> {
         .with("TESTCONTAINERS_HOST_OVERRIDE", "localhost")
         .with("TESTCONTAINERS_CHECKS_DISABLE", "true");
     kbo.with("DOCKER_HOST", Single::ENGINE)
-        .embedded("env".as_ref(), command)?
-        .expect(0)
+        .embedded("env".as_ref(), command)
 }
 
 pub(super) fn of_the_manual(scene: &mut Scene) -> Result<()> {
-    let (python, example) = (
-        lab::python(&["confluent_kafka", "xdist"])?,
-        crate::test::example("branch")?,
-    );
-    let project = seeded(scene)?;
-    for name in [
-        "conftest.py",
-        "test_customers.py",
-        "KafkaBranch.java",
-        "CustomersTest.java",
-    ] {
-        fs::write(project.folder.join(name), manual::file(PAGE, name)?)?;
-    }
-    run(&project, &[&python.to_string_lossy(), "-m", "pytest", "-n", "8"])?.says("40 passed")?;
-    run(
-        &project,
-        &["mvn", "-B", "test", "-Djunit.jupiter.execution.parallel.enabled=true"],
-    )?
-    .says("Tests run: 8, Failures: 0")?;
+    let (example, project) = (crate::test::example("branch")?, seeded(scene)?);
+    fs::write(
+        project.folder.join("kafka_test.go"),
+        manual::file(PAGE, "kafka_test.go")?,
+    )?;
+    fs::write(project.folder.join("customers_test.go"), IN_GO)?;
+    // Go does not run as root.
+    fs::set_permissions(&project.folder, PermissionsExt::from_mode(0o1777))?;
+    project.run(Command::new("go").args(["test", "-c", "-o", "in-go", "kafka_test.go", "customers_test.go"]))?;
+    run(&project, &["./in-go"])?.expect(0)?.says(CUSTOMERS)?;
     let source = fs::read_to_string(lab::workspace()?.join("kbo/examples/branch.rs"))?;
     ensure!(
         manual::file(PAGE, "branch.rs")? == source,
         "{PAGE} does not show the example as it is"
     );
-    run(&project, &[&example.to_string_lossy()])?;
+    run(&project, &[&example.to_string_lossy()])?.expect(0)?;
     wait_until(
         "no branch is left",
         super::SOON,
@@ -99,11 +99,15 @@ pub(super) fn testcontainers(scene: &mut Scene) -> Result<()> {
         .expect(0, &["image", "seeded", "--tag", &name])?
         .says("holds the backup's records")?;
     copy(&project, "ImageTest.java")?;
-    run(&project, &[&format!("IMAGE={name}"), "mvn", "-B", "test"])?.says("Tests run: 1, Failures: 0")?;
+    run(&project, &[&format!("IMAGE={name}"), "mvn", "-B", "test"])?
+        .expect(0)?
+        .says("Tests run: 1, Failures: 0")?;
     let versioned = format!("{name}:8.4.0");
     project
         .kbo
         .expect(0, &["image", "seeded", "--tag", &versioned, "--image", &confluent])?;
-    run(&project, &[&python.to_string_lossy(), "-c", IN_PYTHON, &versioned])?.says(CUSTOMERS)?;
+    run(&project, &[&python.to_string_lossy(), "-c", IN_PYTHON, &versioned])?
+        .expect(0)?
+        .says(CUSTOMERS)?;
     scene.node.docker(&["rmi", &name, &versioned]).map(drop)
 }

@@ -1,0 +1,62 @@
+package kbo.junit;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.InputStreamReader;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+
+/** A running {@code kbo branch}. */
+final class BranchProcess {
+    /** kbo removes the branch when this command ends, which it does with its input, and so with this JVM. */
+    private static final String HOLD =
+        "printf '%s\\n' \"$KAFKA_BOOTSTRAP_SERVERS\" \"${KBO_STATE_DIR:?}\"; read -r _ || true";
+
+    final String address;
+    final Path stateDir;
+    private final Process process;
+    private final InputStream messages;
+
+    BranchProcess(List<String> arguments, Path folder) throws IOException {
+        var command = new ArrayList<>(List.of(Program.path().toString(), "branch", "--quiet"));
+        command.addAll(arguments);
+        command.addAll(List.of("--", "/bin/sh", "-c", HOLD));
+        Path log = Files.createTempFile("kbo", ".log");
+        try {
+            process = new ProcessBuilder(command).directory(folder.toFile()).redirectError(log.toFile()).start();
+            messages = Files.newInputStream(log);
+        } finally {
+            Files.delete(log);
+        }
+        var output = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8));
+        address = output.readLine();
+        String state = output.readLine();
+        if (state == null) {
+            end();
+            throw new KboException("kbo has started no branch", 0);
+        }
+        stateDir = Path.of(state);
+        System.err.print(newMessages());
+    }
+
+    void end() throws IOException {
+        try (messages) {
+            process.getOutputStream().close();
+            int code = process.onExit().join().exitValue();
+            String text = newMessages();
+            if (code != 0) {
+                throw new KboException(text.isBlank() ? "kbo has ended with " + code : text.strip(), code);
+            }
+            System.err.print(text);
+        }
+    }
+
+    private String newMessages() throws IOException {
+        return new String(messages.readAllBytes(), UTF_8);
+    }
+}

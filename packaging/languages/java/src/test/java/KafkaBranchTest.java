@@ -1,0 +1,62 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.HashSet;
+import java.util.Set;
+import kbo.junit.KafkaBranch;
+import kbo.junit.KboException;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.RepeatedTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
+
+/** Runs against the installed jar, in a folder with seed.tar. */
+class KafkaBranchTest {
+    static final Set<String> ADDRESSES = new HashSet<>();
+    static final Set<Path> STATES = new HashSet<>();
+
+    @RegisterExtension
+    static final KafkaBranch SHARED = KafkaBranch.empty();
+
+    static String topics(KafkaBranch kafka) throws IOException {
+        ADDRESSES.add(kafka.bootstrapServers());
+        Process kcat = new ProcessBuilder("kcat", "-b", kafka.bootstrapServers(), "-L").start();
+        String listed = new String(kcat.getInputStream().readAllBytes());
+        assertEquals(0, kcat.onExit().join().exitValue());
+        return listed;
+    }
+
+    @Nested
+    class EachTest {
+        @RegisterExtension
+        final KafkaBranch own = KafkaBranch.of("seed.tar");
+
+        @RepeatedTest(2)
+        void hasItsSeedAndAnEmptyFolder() throws IOException {
+            assertTrue(topics(own).contains("customers"));
+            assertFalse(topics(SHARED).contains("customers"));
+            STATES.add(Files.createFile(own.stateDir().resolve("checkpoint")));
+        }
+    }
+
+    @Test
+    void anErrorHasTheMessageAndTheHint() {
+        var kafka = KafkaBranch.of(Path.of("seed.tar")).withOptions("--hostname", "a b");
+        KboException error = assertThrows(KboException.class, kafka::bootstrapServers);
+        assertTrue(error.getMessage().matches("(?s).*is no host name.*use letters.*"), error.getMessage());
+        assertEquals(2, error.exitCode());
+    }
+
+    @AfterAll
+    static void onlyTheBranchOfTheClassIsLeft() throws IOException {
+        topics(SHARED);
+        assertEquals(3, ADDRESSES.size());
+        assertFalse(STATES.stream().anyMatch(Files::exists));
+    }
+}

@@ -1,0 +1,98 @@
+"""A private Kafka for a test, from a seed file, a backup, or empty."""
+
+import os
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from importlib import metadata
+from pathlib import Path
+from subprocess import PIPE, Popen
+from typing import IO
+from weakref import WeakSet
+
+__all__ = ["Branch", "KboError", "branch", "program"]
+
+# kbo removes the branch when this command ends, which it does with its input, and so with this process.
+_HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?}"; read -r _ || true'
+_inputs: WeakSet[IO[bytes]] = WeakSet()
+
+
+def _close_inputs() -> None:
+    """A forked child would keep the branches of its parent alive."""
+    for pipe in _inputs:
+        pipe.close()
+
+
+os.register_at_fork(after_in_child=_close_inputs)
+
+
+@dataclass(frozen=True)
+class Branch:
+    """A running Kafka that nobody else uses."""
+
+    bootstrap_servers: str
+    state_dir: Path
+    """An empty folder for the state of a stream processor. It goes with the branch."""
+
+
+class KboError(Exception):
+    """kbo has failed. The text is its message and its hint."""
+
+    def __init__(self, message: str, exit_code: int | None = None) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+def program() -> Path:
+    """Return the program that this package has brought, whether or not it is on the path."""
+    installed = [Path(file.locate()) for file in metadata.files("kbo") or [] if file.name == "kbo"]
+    # `pip install --target` does not put it where its record says.
+    for path in [Path(__file__).parent.parent / "bin" / "kbo", *installed]:
+        if path.parent.name == "bin" and path.is_file():
+            return path.resolve()
+    raise KboError("the package kbo has lost its program; install the wheel again")
+
+
+@contextmanager
+def branch(
+    seed: str | os.PathLike[str] | None = None,
+    *,
+    options: Sequence[str] = (),
+    cwd: str | os.PathLike[str] | None = None,
+) -> Iterator[Branch]:
+    """Start a Kafka that serves a seed file or a named backup, or without a seed an empty one.
+
+    `options` are those of `kbo branch`. kbo looks for the file, a kbo.toml or a Compose project in `cwd`.
+    """
+    if seed is None:
+        seed = "--empty"
+    elif not isinstance(seed, str):
+        seed = os.path.join(".", seed)
+    command = [str(program()), "branch", seed, "--quiet", *options, "--", "/bin/sh", "-c", _HOLD]
+    with (
+        tempfile.TemporaryFile("a+", encoding="utf-8", errors="replace") as messages,
+        # In a session of its own, a Ctrl-C in the debugger does not reach it.
+        Popen(command, cwd=cwd, stdin=PIPE, stdout=PIPE, stderr=messages, start_new_session=True) as process,
+    ):
+        assert process.stdin is not None
+        assert process.stdout is not None
+        _inputs.add(process.stdin)
+        try:
+            address, state_dir = (os.fsdecode(process.stdout.readline()).rstrip("\n") for _ in range(2))
+        except BaseException:
+            # A test's timeout should not have to wait for Kafka's start.
+            process.terminate()
+            raise
+        if state_dir:
+            messages.seek(0)
+            sys.stderr.write(messages.read())
+            messages.truncate(0)
+            yield Branch(address, Path(state_dir))
+        process.stdin.close()
+        process.wait()
+        messages.seek(0)
+        if process.returncode != 0 or not state_dir:
+            raise KboError(messages.read().strip() or f"kbo has ended with {process.returncode}", process.returncode)
+        sys.stderr.write(messages.read())

@@ -1,0 +1,32 @@
+"""The fixture `kafka`. pytest loads this module by itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from . import Branch, branch
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("kbo_seed", "seed file or name of a backup for the fixture `kafka` (default: an empty Kafka)")
+    parser.addini("kbo_options", "options of `kbo branch` for the fixture `kafka`", type="args")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "kbo(seed, options=()): what the fixture `kafka` serves; None for nothing")
+
+
+@pytest.fixture
+def kafka(request: pytest.FixtureRequest) -> Iterator[Branch]:
+    """A Kafka that only this test uses. Its seed is that of the closest marker `kbo`, or else `kbo_seed`."""
+    config = request.config
+    seed = config.getini("kbo_seed") or None
+    arguments = {"seed": seed, "options": config.getini("kbo_options"), "cwd": config.rootpath}
+    for marker in reversed(list(request.node.iter_markers("kbo"))):
+        arguments.update(marker.kwargs)
+        if marker.args:
+            (arguments["seed"],) = marker.args
+    with branch(**arguments) as started:
+        yield started

@@ -1,0 +1,42 @@
+"""Runs against the installed wheel, with `kbo_seed=seed.tar`."""
+
+import multiprocessing
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+import kbo
+
+
+def topics(kafka):
+    command = ["kcat", "-b", kafka.bootstrap_servers, "-L"]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def test_the_seed_is_that_of_the_ini_file(kafka):
+    assert "customers" in topics(kafka)
+
+
+@pytest.mark.kbo(None)
+def test_a_marker_wins_over_the_ini_file(kafka):
+    assert "customers" not in topics(kafka)
+
+
+def test_a_branch_goes_with_its_state_although_a_forked_child_lives():
+    with kbo.branch(Path("seed.tar")) as kafka:
+        assert list(kafka.state_dir.iterdir()) == []
+        (kafka.state_dir / "checkpoint").touch()
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[120], daemon=True)
+        child.start()
+    assert child.is_alive()
+    assert not kafka.state_dir.exists()
+    assert kafka.bootstrap_servers not in subprocess.check_output([kbo.program(), "branches"], text=True)
+
+
+def test_an_error_has_the_message_and_the_hint():
+    expected = pytest.raises(kbo.KboError, match="(?s)is no host name.*use letters")
+    with expected as raised, kbo.branch("seed.tar", options=["--hostname", "a b"]):
+        pass
+    assert raised.value.exit_code == 2
