@@ -4,6 +4,7 @@
 //!
 //! | Module | Holds |
 //! |---|---|
+//! | `system` | what differs between Linux and macOS |
 //! | [`disk`] | file primitives |
 //! | [`kafka`] | readers of Kafka's files |
 //! | [`mod@format`] | the archive format |
@@ -17,6 +18,8 @@ pub mod format;
 pub mod kafka;
 pub mod node;
 pub mod store;
+#[doc(hidden)]
+pub mod system;
 pub mod topics;
 
 pub use error::Error;

@@ -89,20 +89,12 @@ fn end_by_force() {
     });
 }
 
-/// Whether this process was started with SIGHUP ignored. The kernel's `SigIgn` mask tells: its first bit is signal 1.
-pub(crate) fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask & 1 == 1)
-}
-
 /// Forwards signals to `cancel` from now on.
 pub(crate) fn listen(cancel: Cancel) -> std::io::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     // A process started with `nohup` continues when its terminal is closed.
-    let mut hangup = match ignores_hangup() {
+    let mut hangup = match kbo::system::ignores_hangup() {
         true => None,
         false => Some(signal(SignalKind::hangup())?),
     };

@@ -87,10 +87,18 @@ fn main() -> ExitCode {
             .hint("a kbo.toml has `context` under [kubernetes]");
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
+    if !kbo::system::IS_LINUX {
+        kbo::system::allow_many_files();
+    }
     if let Some(code) = commands::agent::run(&cli.command) {
         return code;
     }
     apart::end_with_parent();
+    if !kbo::system::IS_LINUX && cli.command.may_change_cluster() {
+        let text =
+            "kbo for macOS was built, but never run on a Mac by its tests; try it on a cluster that you can lose first";
+        output::warnings(&[text.to_owned()]);
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -1,27 +1,17 @@
 //! Passphrases that are typed once and used by several processes: the menu passes them to the commands it starts.
 
 use std::fs::File;
-use std::io::{self, PipeReader, Read, Write};
-use std::os::fd::AsRawFd;
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use kbo::system::SecretPipe;
 use kbo::{Passphrases, Secret};
+use rustix::fs::{Mode, OFlags};
 use zeroize::Zeroizing;
 
 use crate::terminal;
-
-/// A pipe with passphrases for another process, which opens it through this process's /proc entry. They appear in
-/// neither arguments nor environment, and no third process inherits the pipe.
-pub(crate) struct HandedOver(PipeReader);
-
-impl HandedOver {
-    /// The path where the other process reads them. It is valid while this value exists.
-    pub(crate) fn path(&self) -> PathBuf {
-        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd()).into()
-    }
-}
 
 /// Passphrases received from another process. A pipe can be read only once.
 static RECEIVED: OnceLock<Vec<(PathBuf, Secret)>> = OnceLock::new();
@@ -39,29 +29,24 @@ pub(crate) fn asking(handed_over: Option<&Path>) -> Passphrases {
     passphrases
 }
 
-/// Writes the known passphrases to a pipe. Returns `None` if there are none.
-pub(crate) fn hand_over(passphrases: &Passphrases) -> io::Result<Option<HandedOver>> {
+/// Writes the known passphrases to a pipe, so that they are in neither arguments nor environment. Returns `None` if there are none.
+pub(crate) fn hand_over(passphrases: &Passphrases) -> io::Result<Option<SecretPipe>> {
     let mut known = passphrases.known().peekable();
     if known.peek().is_none() {
         return Ok(None);
     }
-    let (reader, mut writer) = io::pipe()?;
-    for (key, secret) in known {
-        // Neither a path nor a passphrase can contain a NUL byte. The pipe's buffer holds many keys.
-        for part in [key.as_os_str().as_bytes(), secret.expose().as_bytes()] {
-            writer.write_all(part)?;
-            writer.write_all(&[0])?;
-        }
-    }
-    Ok(Some(HandedOver(reader)))
+    // Neither a path nor a passphrase can contain a NUL byte. The pipe's buffer holds many keys.
+    let parts = known.flat_map(|(key, secret)| [key.as_os_str().as_bytes(), &[0], secret.expose().as_bytes(), &[0]]);
+    SecretPipe::new(parts).map(Some)
 }
 
 /// Reads what [`hand_over`] has written. If that fails the result is empty, and kbo prompts instead.
 fn receive(pipe: &Path) -> Vec<(PathBuf, Secret)> {
     const LONGEST: u64 = 64 << 10;
     let mut text = Zeroizing::new(String::new());
-    let read = File::open(pipe).and_then(|pipe| pipe.take(LONGEST).read_to_string(&mut text));
-    if let Err(error) = read {
+    let opened = rustix::fs::open(pipe, OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()).map_err(io::Error::from);
+    let read = opened.and_then(|pipe| File::from(pipe).take(LONGEST).read_to_string(&mut text));
+    if let Some(error) = read.err().filter(|error| error.kind() != io::ErrorKind::WouldBlock) {
         tracing::debug!(%error, "no passphrases were handed over");
     }
     let parts: Vec<&str> = text.split_terminator('\0').collect();
@@ -83,14 +68,14 @@ mod tests {
             Some(Secret::new("two words, \n a line and ünïcode")),
         );
         let handed_over = hand_over(&known).unwrap().unwrap();
-        let received = receive(&handed_over.path());
+        let received = receive(handed_over.path());
         assert_eq!(received.len(), 1);
         let (key, secret) = &received[0];
         assert_eq!(
             (key.as_path(), secret.expose()),
             (Path::new("/keys/a b"), "two words, \n a line and ünïcode")
         );
-        assert!(receive(&handed_over.path()).is_empty());
+        assert!(receive(handed_over.path()).is_empty());
         assert!(receive(Path::new("/proc/1/fd/nothing")).is_empty());
     }
 }

@@ -14,9 +14,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
+use kbo_archive::system::{is_running, pid_space};
 use kbo_core::manifest::Sha256;
-use rustix::io::Errno;
-use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::append_only::refused;
@@ -130,18 +129,6 @@ impl Lock {
 /// This machine's name, as restic writes it.
 fn this_host() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-fn is_running(pid: u32) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    pid.is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
-}
-
-/// Boot id and PID namespace of this process. `None` if the system does not provide them.
-fn pid_space() -> Option<String> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let namespace = std::fs::read_link("/proc/self/ns/pid").ok()?;
-    Some(format!("{} {}", boot.trim(), namespace.display()))
 }
 
 /// The file that a lock has now.

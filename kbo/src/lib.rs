@@ -210,6 +210,8 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use event::Event;
 pub use kafka::Kafka;
+#[doc(hidden)]
+pub use kbo_archive::system;
 pub use open::Kbo;
 pub use passphrases::Passphrases;
 pub use plan::Plan;

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kbo_archive::store::StoreProgram;
+use kbo_archive::system;
 use kbo_transport::agent::proto::Hello;
 use kbo_transport::agent::read_hello;
 use kbo_transport::process::ChildCarrier;
@@ -39,7 +40,7 @@ impl Program {
             Error::usage(format!("cannot find the program {}: {error}", file.display())).caused_by(error)
         })?;
         // A program that does not know `--version` would run its `main` and start itself again, without end.
-        if std::env::current_exe().is_ok_and(|this| this.canonicalize().is_ok_and(|this| this == file)) {
+        if system::own_path().is_ok_and(|this| this.canonicalize().is_ok_and(|this| this == file)) {
             let text = format!("{} is this program, not kbo", file.display());
             return Err(Error::usage(text).hint("set the path of kbo with `Kbo::program`"));
         }
@@ -57,11 +58,15 @@ impl Program {
 
     /// The file from which containers get their program.
     pub(crate) fn source(&self) -> &Path {
-        self.file().unwrap_or(kbo_transport::carriers::running_program())
+        self.file().unwrap_or(system::running_program())
     }
 
     /// Starts it as the agent of a node on this machine.
     pub(crate) fn agent(&self) -> Result<ChildCarrier, Error> {
+        if !system::IS_LINUX {
+            let refusal = Error::usage("transport = \"local\" needs Linux");
+            return Err(refusal.hint("run Kafka in a container, and use transport = \"docker\""));
+        }
         match self.file() {
             Some(file) => Ok(ChildCarrier::new(file, [OsString::from("agent")])),
             None => ChildCarrier::own().map_err(|error| Error::usage(error.message)),

@@ -74,6 +74,14 @@ pub(crate) fn transports(
     let companions = config.cluster.companions().iter();
     for (member, mut spec) in of_nodes.chain(companions.map(|one| (one.into(), NodeSpec::of_companion(one)))) {
         let name = member.name();
+        let twin = nodes
+            .keys()
+            .find(|other| other.as_str().eq_ignore_ascii_case(name.as_str()));
+        if let Some(twin) = twin.filter(|_| !kbo_archive::system::IS_LINUX) {
+            let text = format!("{twin} and {name} differ only in case, so on a Mac their archives would have one name");
+            return Err(Error::usage(text)
+                .hint("give one of them another `name` in kbo.toml, and keep the old one as its `container`"));
+        }
         if let (Some(pod), Member::Node(node)) = (config.pods.get(name), member) {
             let kubectl = kubectl.get_or_insert_with(|| Arc::new(Kubectl::new(pod.namespace.clone())));
             let carrier = PodCarrier::new(

@@ -18,6 +18,7 @@ use super::output::set_attributes;
 use super::renames::{self, Atomic};
 use super::tree;
 use crate::error::{At, Error};
+use crate::system;
 
 /// How long to wait for another process that has locked the directory.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -246,7 +247,7 @@ impl Folder {
         file.write_all(bytes).at("write", &path)?;
         self.own(&file, owner, &path)?;
         self.strike("set the mode of", Path::new(name))?;
-        fs::fchmod(&file, Mode::from_raw_mode(mode)).at("set the mode of", &path)?;
+        fs::fchmod(&file, system::mode(mode)).at("set the mode of", &path)?;
         self.strike("sync", Path::new(name))?;
         file.sync_all().at("sync", &path)
     }
@@ -255,7 +256,7 @@ impl Folder {
     pub(crate) fn give(&self, owner: (u32, u32), mode: u32) -> Result<(), Error> {
         self.strike("set the mode of", Path::new(""))?;
         self.own(&self.fd, Some(owner), &self.label)?;
-        if_permitted(fs::fchmod(&self.fd, Mode::from_raw_mode(mode))).at("set the mode of", &self.label)
+        if_permitted(fs::fchmod(&self.fd, system::mode(mode))).at("set the mode of", &self.label)
     }
 
     /// Sets the owner of a file in the directory, if it exists.
@@ -367,7 +368,7 @@ impl Folder {
         set_attributes(
             &copy,
             (stat.st_uid, stat.st_gid),
-            stat.st_mode & 0o7777,
+            system::permissions(&stat),
             tree::mtime(&meta),
             &path,
         )?;
@@ -414,7 +415,7 @@ impl Folder {
     /// Syncs the directory, which makes its entries durable.
     pub(crate) fn sync(&self) -> Result<(), Error> {
         self.strike("sync", Path::new(""))?;
-        fs::fsync(&self.fd).at("sync", &self.label)
+        system::sync(&self.fd).at("sync", &self.label)
     }
 
     /// Test hook: lets any modifying operation fail.

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use kbo_core::ports::node::StageReport;
-use rustix::fs::{Gid, Mode, Timespec, Timestamps, Uid};
+use rustix::fs::{Gid, Timespec, Timestamps, Uid};
 
 use super::claim::if_permitted;
 use crate::disk::write_behind::WriteBehind;
 use crate::error::{At, Error};
+use crate::system;
 
 /// The file that is being unpacked, if any, and the totals so far.
 #[derive(Default)]
@@ -82,7 +83,7 @@ pub(crate) fn set_attributes(
         let (uid, gid) = (Uid::from_raw(owner.0), Gid::from_raw(owner.1));
         if_permitted(rustix::fs::fchown(&fd, Some(uid), Some(gid))).at("set the owner of", path)?;
     }
-    rustix::fs::fchmod(&fd, Mode::from_raw_mode(mode)).at("set the mode of", path)?;
+    rustix::fs::fchmod(&fd, system::mode(mode)).at("set the mode of", path)?;
     rustix::fs::futimens(&fd, &times(mtime)).at("set the time of", path)
 }
 

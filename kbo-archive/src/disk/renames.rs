@@ -10,6 +10,7 @@ use rustix::io::Errno;
 use super::folder::Folder;
 use super::output::set_attributes;
 use crate::error::{At, Error};
+use crate::system::linux;
 
 /// The types of FUSE (also virtiofs and sshfs), 9p, the shares of Docker Desktop, `VirtualBox` and Parallels, and SMB in two versions.
 const SHARED: [u32; 7] = [
@@ -49,7 +50,7 @@ pub(crate) fn is_shared(file: impl AsFd) -> bool {
 
 /// The same by path.
 pub(crate) fn is_shared_at(path: &Path) -> bool {
-    fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).is_ok_and(is_shared)
+    linux::hold(fs::CWD, path, OFlags::empty()).is_ok_and(is_shared)
 }
 
 /// Renames without replacing. Where the filesystem cannot promise that, this looks first.

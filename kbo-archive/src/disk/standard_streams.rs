@@ -15,7 +15,7 @@ const PIPE: usize = 1 << 20;
 pub fn open() -> io::Result<(File, File)> {
     let own = |stream: BorrowedFd<'_>| {
         // It works without, and sockets have buffers of their own.
-        let _ = rustix::pipe::fcntl_setpipe_size(stream, PIPE);
+        let _ = crate::system::linux::resize_pipe(stream, PIPE);
         stream.try_clone_to_owned().map(File::from)
     };
     Ok((own(io::stdin().as_fd())?, own(io::stdout().as_fd())?))

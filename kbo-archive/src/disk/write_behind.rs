@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
 
-use rustix::fs::{Advice, fadvise};
+use crate::system::linux;
 
 /// Smaller files stay in the page cache. Kafka reads most of them when it starts.
 const SMALL: u64 = 1 << 20;
@@ -66,9 +66,8 @@ impl WriteBehind {
     }
 }
 
-/// Linux begins to write the file's dirty pages, and drops the clean ones.
 fn advise(file: &File) {
-    let _ = fadvise(file, 0, None, Advice::DontNeed);
+    let _ = linux::uncache(file);
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::{
     DirFacts, DirSpace, FileId, LinkProbe, LogDirFacts, LogDirLock, MetaProperties, NodeError, NodeErrorKind, Presence,
 };
-use rustix::fs::{Mode, OFlags};
 use sha2::Digest;
 
 use crate::disk::renames::{self, PROBE};
@@ -22,6 +21,7 @@ use crate::kafka::{lock, meta_properties};
 use crate::node::snapshot::{CLONE_FROM, is_left_out};
 use crate::node::swap;
 use crate::node::work::{self, DirSpec, FOLDER, Place};
+use crate::system::linux;
 
 /// Maximum number of names listed for each kind of problem.
 const MAX_LISTED: usize = 100;
@@ -450,13 +450,9 @@ fn probe_link(place: &Place, file: Option<&Path>) -> LinkProbe {
 
 /// Clones a file into one without a name.
 fn can_clone(place: &Place, file: &Path) -> bool {
-    let clone = rustix::fs::open(
-        &place.live,
-        OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
-        Mode::RUSR,
-    );
+    let clone = linux::unnamed_file(&place.live);
     let files = clone.ok().zip(crate::disk::regular::open_unlinked(file).ok());
-    files.is_some_and(|(clone, file)| rustix::fs::ioctl_ficlone(clone, file).is_ok())
+    files.is_some_and(|(clone, file)| linux::clone_file(clone, file).is_ok())
 }
 
 /// Removes what a killed probe left behind.

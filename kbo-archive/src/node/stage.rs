@@ -28,6 +28,7 @@ use crate::node::stage_marker::Marker;
 use crate::node::tails::{self, LogDir};
 use crate::node::work::{self, DirSpec, Place};
 use crate::node::{copy, origin, partitions, repair, reuse, swap};
+use crate::system::linux;
 
 /// Unpacks an archive into the run's work folders beside `dirs`, the directories of the node's dataset, and verifies it
 /// by its hash. The archive may arrive whole or in chunks ([`crate::format::chunked`]). It does not touch the live directories. An earlier
@@ -123,7 +124,7 @@ pub fn seal(run: &RunId, dirs: &[DirSpec]) -> Result<(), Error> {
         let place = Place::of(spec)?;
         let path = Marker::dir(&place, run);
         let root = File::open(&path).at("open", &path)?;
-        rustix::fs::syncfs(&root).at("sync", &path)?;
+        linux::sync_filesystem(&root).at("sync", &path)?;
         Marker::declare(&place, run, &spec.label, None)?;
     }
     Ok(())
@@ -224,7 +225,7 @@ fn stage_all(
     unpacker.finish()?;
     for root in unpacker.roots.values() {
         // One flush for the whole filesystem instead of one per file.
-        rustix::fs::syncfs(&root.fd).at("sync", &root.path)?;
+        linux::sync_filesystem(&root.fd).at("sync", &root.path)?;
     }
     for (place, dir) in places.iter().zip(&request.dirs) {
         let Some(place) = place else { continue };

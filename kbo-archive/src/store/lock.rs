@@ -31,6 +31,7 @@ use super::durable::{blocking, format, io, open_or_create};
 use super::layout::Layout;
 use super::private;
 use super::sealed;
+use crate::system::{self, is_running};
 
 /// A held lock, or the place beside a run that only makes archives. The files are never removed. Otherwise a second
 /// process might hold the removed file and a third one the new file.
@@ -56,6 +57,13 @@ const LONGEST: u64 = 1 << 16;
 /// Takes the lock of `cluster`.
 pub(super) fn take(layout: &Layout, cluster: &ClusterName, us: &LockOwner) -> Result<DirLock, StoreError> {
     let path = layout.cluster_lock(cluster);
+    if system::other_spelling(&path).is_some() {
+        let why = "it belongs to a cluster whose name differs only in case, which this disk ignores; choose another name or store";
+        return Err(StoreError::Unsupported {
+            path: path.display().to_string(),
+            why: why.to_owned(),
+        });
+    }
     // Check an existing lock before creating anything. On a frozen disk, even creating what already exists would block.
     if let Ok(file) = crate::disk::regular::open_as(&path, OpenOptions::new().read(true).write(true)) {
         try_lock(&file, &path, cluster)?;
@@ -248,20 +256,19 @@ pub(super) fn holder(path: &Path) -> Result<Option<LockOwner>, StoreError> {
         return Ok(None);
     };
     let us = this_process("", None);
-    let is_alive = |pid: u32| Path::new("/proc").join(pid.to_string()).exists();
-    let is_dead = owner.host == us.host
-        && (owner.boot_id != us.boot_id || !(is_alive(owner.pid) || owner.holder.is_some_and(is_alive)));
+    let is_alive = is_running(owner.pid) || owner.holder.is_some_and(is_running);
+    let is_of_earlier_boot = owner.boot_id != us.boot_id && !owner.boot_id.is_empty() && !us.boot_id.is_empty();
+    let is_dead = owner.host == us.host && (is_of_earlier_boot || !is_alive);
     Ok((!is_dead).then_some(owner))
 }
 
 /// The process that still holds the lock after its owner has ended. Known only on the same machine and boot.
 fn left_of(owner: &LockOwner) -> Option<u32> {
     let us = this_process("", None);
-    let is_there = |pid: u32| Path::new("/proc").join(pid.to_string()).exists();
     let is_of_here = owner.host == us.host && owner.boot_id == us.boot_id;
     owner
         .holder
-        .filter(|holder| is_of_here && !is_there(owner.pid) && is_there(*holder))
+        .filter(|holder| is_of_here && !is_running(owner.pid) && is_running(*holder))
 }
 
 /// Stands in for an owner that has written no record.
@@ -280,11 +287,10 @@ fn unknown_owner() -> LockOwner {
 
 /// The owner's record for this process, or for the one that it works for.
 pub(super) fn this_process(purpose: &str, on_behalf_of: Option<u32>) -> LockOwner {
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     LockOwner {
         host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         pid: on_behalf_of.unwrap_or_else(std::process::id),
-        boot_id: boot_id.trim().to_owned(),
+        boot_id: system::boot_id().unwrap_or_default(),
         since: kbo_core::ports::clock::now(),
         purpose: purpose.to_owned(),
         holder: on_behalf_of.map(|_| std::process::id()),

@@ -322,6 +322,17 @@ impl Command {
         }
     }
 
+    /// Whether it can stop, freeze or write to a cluster.
+    pub(crate) fn may_change_cluster(&self) -> bool {
+        match self {
+            Command::Backup(_) | Command::Restore(_) | Command::Reset(_) | Command::Previous(_) => true,
+            Command::Release(_) | Command::Replay(_) | Command::Recover | Command::Certs(_) => true,
+            Command::Start(_) | Command::Stop(_) | Command::Restart(_) => true,
+            Command::Create(_) | Command::Remove(_) | Command::Format(_) => true,
+            _ => self.branch_source().is_some_and(BranchSource::is_live),
+        }
+    }
+
     /// What a branch or an image is to be made of.
     pub(crate) fn branch_source(&self) -> Option<&BranchSource> {
         match self {

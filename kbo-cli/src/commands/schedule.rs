@@ -49,7 +49,7 @@ fn install(context: &Context, args: &InstallArgs) -> Ended {
     request.program = args
         .program
         .clone()
-        .map_or_else(std::env::current_exe, Ok)
+        .map_or_else(kbo::system::own_path, Ok)
         .map_err(|error| {
             Error::new(
                 Outcome::Usage,

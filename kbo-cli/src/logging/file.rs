@@ -43,7 +43,7 @@ struct Inner {
 /// # Errors
 /// Fails if the path cannot be opened or is not a regular file.
 pub(super) fn start(path: &Path) -> anyhow::Result<Option<LogFile>> {
-    let mut writer = Command::new(std::env::current_exe().context("cannot find the running program")?)
+    let mut writer = Command::new(kbo::system::own_path().context("cannot find the running program")?)
         .arg("log-agent")
         .arg(path)
         .stdin(Stdio::piped())

@@ -6,7 +6,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use kbo_archive::disk::regular;
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
+use kbo_archive::system::linux;
+use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::{Backend, Entry, Kind, LONGEST};
 
@@ -50,7 +51,7 @@ fn write_uncached(file: &File, bytes: &[u8]) -> io::Result<usize> {
     /// Such writes need aligned memory, positions and lengths.
     const ALIGNED: usize = 4096;
     const STEP: usize = 2 << 20;
-    if bytes.len() < STEP || fcntl_setfl(file, OFlags::DIRECT).is_err() {
+    if bytes.len() < STEP || linux::bypass_cache(file).is_err() {
         return Ok(0);
     }
     let (mut memory, mut done) = (vec![0; STEP + ALIGNED], 0);
@@ -156,7 +157,7 @@ impl Backend for Directory {
         };
         if kind == Kind::Pack {
             // Nobody reads it soon. In the page cache it would push out what others need, such as the segments of a broker on this machine.
-            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+            let _ = linux::uncache(&file);
         }
         // It may or may not survive a power cut: then it must not be seen now, either.
         sync(folder).inspect_err(|_| drop(fs::remove_file(&path)))

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -29,9 +28,7 @@ pub async fn serve() -> io::Result<()> {
         return Err(io::Error::other("only `kbo branch` starts this, in a container"));
     }
     let mut terminated = signal(SignalKind::terminate())?;
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    let _ = setrlimit(Resource::Nofile, files);
+    kbo_archive::system::allow_many_files();
     if let Ok(route) = std::env::var(forwarder::ROUTE) {
         return tokio::select! {
             ended = forwarder::serve(&route) => ended,

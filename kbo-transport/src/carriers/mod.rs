@@ -11,18 +11,11 @@ pub mod process;
 pub mod ssh;
 
 use std::any::Any;
-use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use kbo_core::ports::node::NodeError;
 use tokio::io::{AsyncRead, AsyncWrite};
-
-/// The file of the running program, even after an upgrade has replaced it. It is the agent unless another one is named.
-#[doc(hidden)]
-pub fn running_program() -> &'static Path {
-    Path::new("/proc/self/exe")
-}
 
 /// Brings the agent to one node and starts it.
 ///

@@ -36,7 +36,7 @@ impl ChildCarrier {
     /// # Errors
     /// Fails if the path of the running program is unknown.
     pub fn own() -> Result<Self, NodeError> {
-        let program = std::env::current_exe().map_err(|error| {
+        let program = kbo_archive::system::own_path().map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,
                 format!("cannot find the running program to start its agent: {error}"),

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType, recv, send, socket};
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 
 /// Adds an address, unless the interface has it. The layout of the request is that of rtnetlink(7).
 pub(super) fn add(address: IpAddr) -> io::Result<()> {
@@ -28,7 +28,7 @@ pub(super) fn add(address: IpAddr) -> io::Result<()> {
         &IFA_LOCAL.to_ne_bytes(),
         &octets,
     ];
-    let kernel = socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
+    let kernel = kbo_archive::system::linux::routing_socket()?;
     send(&kernel, &request.concat(), SendFlags::empty())?;
     let mut answer = [0; 128];
     recv(&kernel, &mut answer, RecvFlags::empty())?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::Docker;
 use bollard::models::SystemVersion;
+use kbo_archive::system;
 
 use super::requests;
 
@@ -14,25 +15,7 @@ pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// The sockets of this machine at which this user's Docker and Podman usually listen, if they accept a connection.
 #[doc(hidden)]
 pub fn listening() -> Vec<String> {
-    let user = rustix::process::geteuid();
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let runtime = runtime.unwrap_or_else(|| format!("/run/user/{}", user.as_raw()).into());
-    let of_user = [
-        "docker.sock",
-        "podman/podman.sock",
-        "podman/podman-machine-default-api.sock",
-    ];
-    let in_home = [
-        ".docker/desktop/docker.sock",
-        ".local/share/containers/podman/machine/qemu/podman.sock",
-    ];
-    let in_home = std::env::home_dir()
-        .into_iter()
-        .flat_map(|home| in_home.map(|path| home.join(path)));
-    let all = [DOCKER_SOCKET.into()]
-        .into_iter()
-        .chain(of_user.map(|path| runtime.join(path)));
-    let all = all.chain(["/run/podman/podman.sock".into()]).chain(in_home);
+    let all = std::iter::once(PathBuf::from(DOCKER_SOCKET)).chain(system::engine_sockets());
     let mut seen = std::collections::BTreeSet::new();
     all.filter(|path| seen.insert(path.canonicalize().ok()) && UnixStream::connect(path).is_ok())
         .filter_map(|path| path.into_os_string().into_string().ok())
@@ -50,7 +33,12 @@ pub fn podman_hint() -> Option<String> {
         " --user"
     };
     let is_served = listening().iter().any(|socket| socket.contains("podman"));
-    (!is_served).then(|| format!("for Podman, run `systemctl{user} enable --now podman.socket`"))
+    let command = if system::IS_LINUX {
+        format!("systemctl{user} enable --now podman.socket")
+    } else {
+        "podman machine start".to_owned()
+    };
+    (!is_served).then(|| format!("for Podman, run `{command}`"))
 }
 
 /// Paths that the socket of the engine at `host` may have on the engine's machine, the most likely first.

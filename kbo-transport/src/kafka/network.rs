@@ -1,12 +1,11 @@
 //! The network namespace from which a Kafka is asked.
 
 use std::fs::{self, File};
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use kbo_archive::system::linux;
 
 /// That of a container, or by default that of this process.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +34,7 @@ impl Network {
 pub(super) const CLOSED: &str = "the container's network cannot be entered";
 
 fn enter(namespace: &File) -> bool {
-    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).is_ok()
+    linux::enter_network(namespace).is_ok()
 }
 
 /// A thread stays in the namespace that it has entered, so it must not be one of a pool.

@@ -11,7 +11,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use kbo_archive::system::linux;
+use rustix::fs::OFlags;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -218,7 +219,7 @@ impl Member {
     pub(super) fn open(self, path: &str, flags: OFlags) -> std::io::Result<File> {
         let root = File::open(self.path("root"))?;
         let flags = flags | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        Ok(rustix::fs::openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?.into())
+        Ok(linux::open_in_root(root, path, flags)?.into())
     }
 
     /// Reads a small file of the container. The engine takes far longer, and does not see into a tmpfs.

@@ -8,7 +8,7 @@ use kbo_core::config::hooks::Moment;
 use kbo_core::ports::store::BackupStore;
 use kbo_core::preflight::{Finding, Severity};
 use kbo_core::report::chain;
-use rustix::fs::{Access, PROC_SUPER_MAGIC, access, statfs};
+use rustix::fs::{Access, access, statfs};
 
 use crate::{Cluster, Error};
 
@@ -79,7 +79,7 @@ fn writable(folder: &Path) -> io::Result<()> {
     }
     access(folder, Access::WRITE_OK | Access::EXEC_OK)?;
     let filesystem = statfs(folder)?;
-    if filesystem.f_type == PROC_SUPER_MAGIC {
+    if kbo_archive::system::linux::is_in_proc(folder) == Ok(true) {
         return Err(io::ErrorKind::ReadOnlyFilesystem.into());
     }
     // Some filesystems report no sizes at all.

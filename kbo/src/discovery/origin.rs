@@ -36,7 +36,9 @@ fn stores() -> Result<PathBuf, Error> {
 /// The store of this name, with a number if another cluster has it.
 pub(super) fn store(name: &str, is_another: impl Fn(&Origin) -> bool) -> Result<PathBuf, Error> {
     let (mut store, mut number) = (stores()?.join(name), 1);
-    while Origin::read(&store.join(NOTE)).is_some_and(|known| is_another(&known)) {
+    while kbo_archive::system::other_spelling(&store).is_some()
+        || Origin::read(&store.join(NOTE)).is_some_and(|known| is_another(&known))
+    {
         number += 1;
         store.set_file_name(format!("{name}+{number}"));
     }

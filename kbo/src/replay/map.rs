@@ -109,6 +109,17 @@ pub(super) struct Filled {
     pub(super) last: Option<Place>,
 }
 
+/// The folder for a name. Where the disk takes it for another spelling, it gets a `+`, which no name has.
+fn folder_of(parent: &Path, name: &str) -> PathBuf {
+    let mut entries = parent.read_dir().into_iter().flatten().flatten();
+    let known = entries.find(|entry| entry.file_name().to_string_lossy().trim_end_matches('+') == name);
+    let mut path = known.map_or_else(|| parent.join(name), |entry| entry.path());
+    while kbo_archive::system::other_spelling(&path).is_some() {
+        path.as_mut_os_string().push("+");
+    }
+    path
+}
+
 /// The folder with the maps of one topic. No other replay uses it as long as this value exists.
 pub(super) struct Maps {
     path: PathBuf,
@@ -118,9 +129,8 @@ pub(super) struct Maps {
 impl Maps {
     pub(super) fn lock(root: &Path, cluster_id: &str, topic: &str) -> Result<Self, Error> {
         // A cluster id can be any text.
-        let path = root
-            .join(cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_"))
-            .join(topic);
+        let cluster = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
+        let path = folder_of(&folder_of(root, &cluster), topic);
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)

@@ -212,6 +212,10 @@ fn scheduler(request: &InstallRequest, schedules: &Schedules) -> Result<Schedule
     let is_calendar = matches!(request.when, When::Calendar(_));
     // Files for an image, or printed ones, need not suit this machine.
     let elsewhere = schedules.is_image() || request.action == InstallAction::Render;
+    if !kbo_archive::system::IS_LINUX && !elsewhere {
+        let why = "kbo cannot install a schedule on macOS, which has neither systemd nor /etc/cron.d";
+        return Err(Error::usage(why).hint("run `kbo backup` from a job of launchd, or from your own crontab"));
+    }
     let scheduler = request.scheduler.unwrap_or(if is_calendar && elsewhere {
         Scheduler::Systemd
     } else {

@@ -61,8 +61,9 @@ pub(super) fn ensure(storage: Storage) -> Result<()> {
 
 /// Whether the images of seven engines, 4 GB, fit into memory beside the clusters and a compiler.
 pub(super) fn has_memory_to_spare() -> bool {
-    let machine = rustix::system::sysinfo();
-    u128::from(machine.totalram) * u128::from(machine.mem_unit) >= 15 << 30
+    // It begins with the total in KiB.
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    memory.split_whitespace().find_map(|word| word.parse::<u64>().ok()) >= Some(15 << 20)
 }
 
 /// Starts dockerd, and waits until it answers.

@@ -90,7 +90,7 @@ impl Debian {
     pub(crate) const STABLE: Self = Self {
         suite: "trixie",
         // For the sessions of the manual.
-        packages: "docker-compose openssh-server sudo jq openssl ca-certificates zstd",
+        packages: "docker-compose openssh-server sudo jq openssl ca-certificates zstd socat",
     };
     /// It has the newest engines and systemd.
     pub(crate) const TESTING: Self = Self {

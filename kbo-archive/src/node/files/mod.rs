@@ -24,6 +24,7 @@ use sha2::Digest;
 use crate::disk::folder::{Folder, LOCK, is_dir, is_regular};
 use crate::disk::hash::HashStream;
 use crate::error::{At, Error};
+use crate::system;
 use exchange::{finish_undo, forward, mend, restore_earlier, take_back};
 use record::{ChangeKind, New, Record};
 
@@ -428,7 +429,7 @@ fn placed_file(dir: &Folder, name: &str, file: File, stat: &Stat) -> Result<Plac
     Ok(PlacedFile {
         name: name.to_owned(),
         sha256: file.sha256(),
-        mode: stat.st_mode & 0o7777,
+        mode: system::permissions(stat),
         uid: stat.st_uid,
         gid: stat.st_gid,
     })

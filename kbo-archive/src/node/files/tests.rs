@@ -410,14 +410,13 @@ fn what_is_planted_leads_nowhere_else() {
     assert_eq!(scene.ask(&staging(1, NEW)).unwrap_err().kind(), NodeErrorKind::State);
     std::fs::remove_dir(scene.dir().join("keystore.p12")).unwrap();
     let fifo = scene.dir().join("keystore.p12");
-    rustix::fs::mknodat(
-        rustix::fs::CWD,
-        &fifo,
-        rustix::fs::FileType::Fifo,
-        rustix::fs::Mode::RUSR,
-        0,
-    )
-    .unwrap();
+    assert!(
+        std::process::Command::new("mkfifo")
+            .arg(fifo)
+            .status()
+            .unwrap()
+            .success()
+    );
     assert_eq!(scene.ask(&looking()).unwrap().files, []);
     scene.ask(&staging(1, NEW)).unwrap();
     scene.ask(&committing(1)).unwrap();

@@ -25,6 +25,7 @@ use crate::error::Error;
 use crate::kafka::lock;
 use crate::node::companion::MIXED;
 use crate::node::work::{Place, within};
+use crate::system;
 
 const RECORD: &str = "exchange.json";
 const TEMPORARY: &str = "exchange.tmp";
@@ -234,7 +235,7 @@ impl<'a> Contents<'a> {
         Ok(Side {
             entries,
             owner: (stat.st_uid, stat.st_gid),
-            mode: stat.st_mode & 0o7777,
+            mode: system::permissions(&stat),
         })
     }
 

@@ -36,6 +36,7 @@ use crate::error::{At, Error};
 use crate::kafka::meta_properties;
 use crate::kafka::rules::{DirClass, dir_class, segment_file};
 use crate::node::work::{self, DirSpec, Place};
+use crate::system::{self, linux};
 
 pub(crate) use aside::{keep, keep_written};
 pub use aside::{keep_topics, set_aside, stage_aside};
@@ -158,7 +159,7 @@ impl LogDir {
             give(dir.label(), mode | (mode & 0o444) >> 2)?;
         }
         let path = self.work.label();
-        rustix::fs::syncfs(fs::File::open(path).at("open", path)?).at("sync", path)?;
+        linux::sync_filesystem(fs::File::open(path).at("open", path)?).at("sync", path)?;
         ready.extend(self.ready()?);
         ready.sort_by(|one, other| one.name.cmp(&other.name));
         ready.dedup_by(|one, other| one.name == other.name);
@@ -170,7 +171,7 @@ impl LogDir {
         Ok(self
             .live
             .look(RECOVERY_POINTS)?
-            .map_or(0o644, |stat| stat.st_mode & 0o666))
+            .map_or(0o644, |stat| system::permissions(&stat) & 0o666))
     }
 
     fn ready(&self) -> Result<Vec<Ready>, Error> {

@@ -18,6 +18,7 @@ use crate::error::{At, Error};
 use crate::kafka::rules::{self, DirClass, Rule};
 use crate::kafka::segment::{self, Stable};
 use crate::node::work::FOLDER;
+use crate::system::linux;
 
 /// Smaller files are always copied: it costs the same as a link and is safe from later changes.
 const COPY_BELOW: u64 = 16 << 10;
@@ -284,7 +285,7 @@ impl<'a> Collector<'a> {
         let name = self.next_link();
         let path = self.layout.links().join(&name);
         let clone = File::create_new(&path).at("create", &path)?;
-        if let Err(error) = rustix::fs::ioctl_ficlone(&clone, file) {
+        if let Err(error) = linux::clone_file(&clone, file) {
             tracing::debug!(path = %live.display(), %error, "the filesystem cannot clone files");
             self.no_clones = true;
             fs::remove_file(&path).at("remove", &path)?;

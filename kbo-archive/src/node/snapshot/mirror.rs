@@ -27,6 +27,7 @@ use crate::disk::regular::open_unlinked;
 use crate::disk::tree::{self, is_gone};
 use crate::error::{At, Error};
 use crate::node::work::{self, DirSpec, FOLDER, Place};
+use crate::system::linux;
 
 /// Twice as long where times are whole seconds.
 const SETTLED: Duration = Duration::from_secs(1);
@@ -108,7 +109,7 @@ impl Mirror {
     pub fn sync(&self) -> Result<(), Error> {
         self.dirs
             .iter()
-            .try_for_each(|dir| rustix::fs::syncfs(&dir.folder).at("sync", &dir.layout.folder))
+            .try_for_each(|dir| linux::sync_filesystem(&dir.folder).at("sync", &dir.layout.folder))
     }
 
     /// Turns what was taken into a snapshot. The companion may run again.
@@ -293,7 +294,7 @@ impl Dir {
         if before.len() != len {
             copy.set_len(len)?;
         }
-        if len < CLONE_FROM || rustix::fs::ioctl_ficlone(&copy, &source).is_err() {
+        if len < CLONE_FROM || linux::clone_file(&copy, &source).is_err() {
             let patch = Patch {
                 source: &source,
                 copy: &copy,

@@ -18,6 +18,7 @@ use crate::node::facts;
 use crate::node::previous_name::{self, Why};
 use crate::node::stage_marker::Marker;
 use crate::node::work::{DirSpec, Place};
+use crate::system::linux;
 
 /// Whether the run has a complete snapshot of this directory.
 pub fn exists(run: &RunId, spec: &DirSpec) -> bool {
@@ -151,7 +152,7 @@ pub(crate) fn keep(run: &RunId, spec: &DirSpec) -> Result<(), Error> {
         fs::rename(&to, names.find(|name| !name.exists()).unwrap_or_default()).at("rename", &to)?;
     }
     File::create(&is_ours).at("create", &is_ours)?;
-    rustix::fs::syncfs(File::open(&root).at("open", &root)?).at("sync", &root)?;
+    linux::sync_filesystem(File::open(&root).at("open", &root)?).at("sync", &root)?;
     fs::rename(&root, &to).at("rename", &root)?;
     place.sync_beside()
 }

@@ -25,6 +25,6 @@ impl StoreProgram {
     /// # Errors
     /// Fails if the system does not reveal the path of the executable.
     pub fn own() -> io::Result<Self> {
-        Ok(Self::new(std::env::current_exe()?, [OsString::from("store-agent")]))
+        Ok(Self::new(crate::system::own_path()?, [OsString::from("store-agent")]))
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
+use kbo_archive::system::{boot_id, linux};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::unix::pipe;
@@ -52,21 +53,16 @@ impl End {
 
     fn open(&self, writes: bool) -> Option<File> {
         // A descriptor of the path holds the file without opening it, so what is checked is what is opened.
-        let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;
-        let held = rustix::fs::open(&self.link, flags, rustix::fs::Mode::empty()).ok()?;
+        let held = linux::hold(rustix::fs::CWD, &self.link, rustix::fs::OFlags::empty()).ok()?;
         let link = format!("/proc/self/fd/{}", held.as_raw_fd());
         fs::read_link(&link).ok().filter(|target| *target == self.target)?;
         File::options().read(!writes).write(writes).open(link).ok()
     }
 }
 
-fn boot() -> io::Result<String> {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id")
-}
-
 impl Address {
     fn open(&self) -> Option<(File, File)> {
-        boot().ok().filter(|boot| *boot == self.boot)?;
+        boot_id().filter(|boot| *boot == self.boot)?;
         self.input.open(false).zip(self.output.open(true))
     }
 }
@@ -92,7 +88,7 @@ impl Offer {
         let far_ends = [input.into(), output.into()];
         Ok(Self {
             address: Address {
-                boot: boot()?,
+                boot: boot_id().ok_or(io::ErrorKind::Unsupported)?,
                 input: End::of(&far_ends[0])?,
                 output: End::of(&far_ends[1])?,
             },
@@ -143,7 +139,7 @@ impl AsyncRead for Reader {
                 self.is_accepted.store(true, Ordering::Release);
                 for end in ends {
                     // Smaller pipes are only slower.
-                    let _ = rustix::pipe::fcntl_setpipe_size(end, CAPACITY);
+                    let _ = linux::resize_pipe(end, CAPACITY);
                 }
             }
             return Poll::Ready(Ok(()));

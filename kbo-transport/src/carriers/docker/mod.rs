@@ -102,7 +102,7 @@ impl DockerSettings {
             dirs,
             extra_dirs: Vec::new(),
             socket_on_engine: None,
-            agent_binary: super::running_program().into(),
+            agent_binary: kbo_archive::system::running_program().into(),
             agent_args: vec!["agent".into()],
             helper_image: None,
             planned: None,

@@ -89,7 +89,7 @@ impl PodCarrier {
             kubectl,
             node,
             container,
-            program: program.unwrap_or_else(|| super::running_program().into()),
+            program: program.unwrap_or_else(|| kbo_archive::system::running_program().into()),
             chosen: Mutex::default(),
             job: Mutex::default(),
             jobs: Helpers::default(),

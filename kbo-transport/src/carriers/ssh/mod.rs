@@ -150,7 +150,7 @@ impl SshSettings {
             become_root: false,
             agent_dirs: Vec::new(),
             // Not the path by which it was started, since that file may have been replaced.
-            agent_binary: super::running_program().into(),
+            agent_binary: kbo_archive::system::running_program().into(),
             agent_args: vec!["agent".into()],
             probe_args: vec!["--version".into()],
             connect_timeout: Duration::from_secs(10),

@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kbo_archive::system::PEER_CLOSED;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::link::Link;
@@ -46,8 +47,8 @@ impl Socket {
 
     /// Whether the other side closes the connection within `time`.
     pub(super) fn is_closed_within(&self, time: Duration) -> bool {
-        let mut watched = [PollFd::new(self, PollFlags::RDHUP)];
-        let ended = PollFlags::RDHUP | PollFlags::HUP | PollFlags::ERR;
+        let mut watched = [PollFd::new(self, PEER_CLOSED)];
+        let ended = PEER_CLOSED | PollFlags::HUP | PollFlags::ERR;
         poll(&mut watched, Timespec::try_from(time).ok().as_ref()).is_ok() && watched[0].revents().intersects(ended)
     }
 

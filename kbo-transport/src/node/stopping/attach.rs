@@ -7,10 +7,10 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use kbo_archive::system::linux;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
-use rustix::process::{Gid, Signal, Uid, geteuid, getgid};
-use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
+use rustix::process::{Gid, Signal, Uid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use crate::node::processes::Member;
@@ -121,16 +121,14 @@ impl Jvm {
     /// For this thread only. The JVM answers its own user, and root should not work in a folder that Kafka can change.
     fn become_its_user(&self) -> io::Result<()> {
         if geteuid().is_root() {
-            set_thread_res_gid(getgid(), self.user.1, getgid())?;
-            set_thread_res_uid(Uid::ROOT, self.user.0, Uid::ROOT)?;
+            linux::become_user(self.user.0, self.user.1)?;
         }
         Ok(())
     }
 
     /// A link in the socket's place is not followed: it could lead to a socket outside the container.
     fn socket(&self) -> io::Result<File> {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(openat(&self.tmp, format!(".java_pid{}", self.pid), flags, Mode::empty())?.into())
+        Ok(linux::hold(&self.tmp, format!(".java_pid{}", self.pid), OFlags::NOFOLLOW)?.into())
     }
 
     fn open_socket(&self) -> Result<(), AttachError> {

@@ -75,7 +75,7 @@ impl Peer {
     pub(super) fn restore(&self) -> Result<f64> {
         let (begun, target) = (Instant::now(), [self.home.join("restored")]);
         self.run("restore latest --quiet --target", &target)?;
-        rustix::fs::syncfs(std::fs::File::open(&self.home)?)?;
+        crate::e2e::system(&["sync", "--file-system", &self.home.to_string_lossy()])?;
         let seconds = begun.elapsed().as_secs_f64();
         crate::say(&format!("bench: {} restores: {seconds:.2} s", self.version));
         std::fs::remove_dir_all(&target[0])?;

@@ -152,7 +152,7 @@ impl Site {
 
     /// Gives each command the same start: nothing waits to be written, and the records are in the page cache.
     pub(in crate::bench) fn settle(&self) -> Result<()> {
-        rustix::fs::syncfs(File::open(self.lab.dir())?)?;
+        crate::e2e::system(&["sync", "--file-system", &self.lab.dir().to_string_lossy()])?;
         // Twice, because a kernel that reclaims idle pages may have dropped some while the disk was read.
         for segment in [self.segments()?, self.segments()?].concat() {
             io::copy(

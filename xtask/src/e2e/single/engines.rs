@@ -1,6 +1,7 @@
 //! The engines of today, each on a machine of its own: the journey of a new user, without any setting.
 
 mod hard;
+mod portable;
 
 use anyhow::{Context, Result, ensure};
 
@@ -17,6 +18,7 @@ pub(super) const CASES: &[Case] = &[
     }),
     Case::new("engines_keep_to_a_subpath_whatever_they_say_of_it", hard::subpaths).long(),
     Case::new("engines_in_a_virtual_machine_need_no_setting", hard::forwarded).long(),
+    Case::new("engines_serve_a_centre_without_proc", portable::centre).long(),
     Case::new("engines_restore_into_a_shared_folder", hard::shared_folders).long(),
 ];
 

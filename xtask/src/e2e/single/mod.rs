@@ -25,6 +25,7 @@ mod restorable;
 mod rewind;
 mod served;
 pub(crate) mod services;
+mod spellings;
 mod stack;
 mod trio;
 
@@ -58,6 +59,7 @@ pub(super) fn cases() -> Vec<Case> {
     [
         // One line for each file of cases.
         engines::CASES,
+        spellings::CASES,
         stack::CASES,
         applications::CASES,
         power_cut::CASES,

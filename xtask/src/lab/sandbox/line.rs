@@ -46,7 +46,11 @@ impl Order {
             stream,
             &mut [IoSliceMut::new(&mut [0])],
             &mut control,
+            #[cfg(target_os = "linux")]
             RecvFlags::CMSG_CLOEXEC,
+            // A Mac has no lab.
+            #[cfg(not(target_os = "linux"))]
+            RecvFlags::empty(),
         )?;
         let Some(RecvAncillaryMessage::ScmRights(streams)) = control.drain().next() else {
             bail!("an order has come without its streams");

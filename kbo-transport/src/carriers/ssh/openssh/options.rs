@@ -7,17 +7,15 @@
 //! hands it over. Among the ciphers that the configuration allows, AES-GCM comes first if the processor has instructions for it.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
-use std::os::fd::AsRawFd;
+use std::io::{self, Read, Seek};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use kbo_archive::system::{PrivateFile, SecretPipe};
 use kbo_core::config::OpenSsh;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use rustix::fs::{MemfdFlags, memfd_create};
-use zeroize::Zeroizing;
 
 use crate::carriers::complaints::printable;
 use crate::carriers::ssh::SshSettings;
@@ -52,24 +50,10 @@ ConnectionAttempts 1
 LogLevel INFO
 ";
 
-/// A file in this process's memory, which its children open by a path. So nothing is left if kbo is killed, and no passphrase is on a disk.
-struct MemoryFile(File);
-
-impl MemoryFile {
-    fn new(text: &str) -> io::Result<Self> {
-        let mut file = File::from(memfd_create("kbo-ssh", MemfdFlags::CLOEXEC)?);
-        file.write_all(text.as_bytes()).map(|()| Self(file))
-    }
-
-    fn path(&self) -> String {
-        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
-    }
-}
-
 /// How ssh is started for one host. It has to live until the login is complete.
 pub(super) struct Invocation {
-    config: MemoryFile,
-    askpass: MemoryFile,
+    config: PrivateFile,
+    askpass: Askpass,
     options: Vec<String>,
     name: String,
     /// What `ssh -G` has made of the configuration.
@@ -111,8 +95,8 @@ impl Invocation {
         ];
         let mut config = configuration(settings, given)?;
         let mut this = Self {
-            config: MemoryFile::new(&config)?,
-            askpass: MemoryFile::new(&askpass(settings))?,
+            config: PrivateFile::new(&config)?,
+            askpass: Askpass::new(settings)?,
             options: options.into_iter().flatten().collect(),
             name: given.name.clone(),
             resolved: String::new(),
@@ -123,7 +107,7 @@ impl Invocation {
             // Where nothing names a user, ssh takes the local one, and kbo root.
             let plain = answer(this.command(&["-G", "-F", "none"]), settings.connect_timeout)?;
             if value(&plain, "user") == this.value("user") {
-                this.config = MemoryFile::new(&format!("{config}User {}\n", word(settings.user.as_ref())?))?;
+                this.config = PrivateFile::new(&format!("{config}User {}\n", word(settings.user.as_ref())?))?;
                 this.resolved = answer(this.command(&["-G"]), settings.connect_timeout)?;
             }
             this.user = this.value("user").unwrap_or(&settings.user).to_owned();
@@ -149,7 +133,7 @@ impl Invocation {
                 &format!("UserKnownHostsFile {}\n", with_tokens(&settings.known_hosts)?),
             );
         }
-        this.config = MemoryFile::new(&config)?;
+        this.config = PrivateFile::new(&config)?;
         Ok(this)
     }
 
@@ -173,13 +157,13 @@ impl Invocation {
     /// ssh with all arguments up to the host.
     pub(super) fn command(&self, flags: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
-        ssh.args(["-F", &self.config.path()]).args(flags);
+        ssh.arg("-F").arg(self.config.path()).args(flags);
         if !self.user.is_empty() {
             ssh.args(["-l", &self.user]);
         }
         ssh.args(self.options.iter().flat_map(|option| ["-o", option]))
             .args(["--", &self.name]);
-        ssh.env("SSH_ASKPASS", self.askpass.path())
+        ssh.env("SSH_ASKPASS", self.askpass.script.path())
             .env("SSH_ASKPASS_REQUIRE", "force");
         // Without a terminal no program can ask there. And Ctrl-C is meant for kbo, whose undo needs the connection.
         // SAFETY: the closure is one system call, which is allowed between fork and exec.
@@ -199,7 +183,11 @@ fn value<'a>(resolved: &'a str, option: &str) -> Option<&'a str> {
 
 /// The output of an ssh that does not connect. It runs the commands of `Match exec`, which may hang.
 fn answer(mut ssh: Command, patience: Duration) -> io::Result<String> {
-    let (MemoryFile(mut output), end) = (MemoryFile::new("")?, Instant::now() + patience);
+    let mut output = File::options()
+        .read(true)
+        .write(true)
+        .open(PrivateFile::new("")?.path())?;
+    let end = Instant::now() + patience;
     let mut child = ssh
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
@@ -303,25 +291,35 @@ pub(super) fn passphrases(settings: &SshSettings) -> impl Iterator<Item = (&Path
 }
 
 /// The program that gets all of ssh's questions. It answers only those for a passphrase that kbo has.
-fn askpass(settings: &SshSettings) -> Zeroizing<String> {
-    let mut script = Zeroizing::new("#!/bin/sh\ncase \"$1\" in\n".to_owned());
-    for (key, passphrase) in passphrases(settings) {
-        // ssh shortens the path.
-        let path = format!("{}'", key.display());
-        let question = quote(&format!(
-            "Enter passphrase for key '{}",
-            &path[..path.floor_char_boundary(100)]
-        ));
-        // printf is part of the shell, so it has no command line that others could see.
-        script.extend([
-            &question,
-            "*) printf '%s\\n' ",
-            &Zeroizing::new(quote(passphrase)),
-            " ;;\n",
-        ]);
+struct Askpass {
+    script: PrivateFile,
+    _passphrases: Vec<SecretPipe>,
+}
+
+impl Askpass {
+    fn new(settings: &SshSettings) -> io::Result<Self> {
+        /// The line goes back into its pipe for the next ssh. printf is part of the shell, so nobody sees its arguments.
+        const ANSWER: &str = r#"IFS= read -r line <"$pipe" && printf '%s\n' "$line" >"$pipe" && printf '%s\n' "$line""#;
+        let (mut cases, mut pipes) = (String::new(), vec![]);
+        for (key, passphrase) in passphrases(settings) {
+            // ssh shortens the path.
+            let path = format!("{}'", key.display());
+            let question = format!("Enter passphrase for key '{}", &path[..path.floor_char_boundary(100)]);
+            let pipe = SecretPipe::new([passphrase.lines().next().unwrap_or_default().as_bytes(), b"\n"])?;
+            cases += &format!(
+                "{}*) pipe={} ;;\n",
+                quote(&question),
+                quote(&pipe.path().to_string_lossy())
+            );
+            pipes.push(pipe);
+        }
+        Ok(Self {
+            script: PrivateFile::new(&format!(
+                "#!/bin/sh\ncase \"$1\" in\n{cases}*) exit 1 ;;\nesac\n{ANSWER}\n"
+            ))?,
+            _passphrases: pipes,
+        })
     }
-    script.push_str("*) exit 1 ;;\nesac\n");
-    script
 }
 
 fn has_aes() -> bool {

@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use kbo_archive::system::PEER_CLOSED;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::oneshot;
@@ -23,10 +24,11 @@ impl Client {
     /// Waits until ssh has ended, or ends it once the connection is dropped. Fails if the connection was lost.
     pub(in crate::carriers::ssh) fn supervise(mut self, dropped: &Sleeper) -> io::Result<()> {
         let mut watched = [
-            PollFd::new(&self.socket, PollFlags::RDHUP),
+            PollFd::new(&self.socket, PEER_CLOSED),
             PollFd::new(&dropped.0, PollFlags::IN),
         ];
-        while poll(&mut watched, None) == Err(rustix::io::Errno::INTR) {}
+        let second = Timespec { tv_sec: 1, tv_nsec: 0 };
+        while matches!(poll(&mut watched, Some(&second)), Ok(0) | Err(rustix::io::Errno::INTR)) {}
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
         let status = end_by(&mut self.child, Instant::now() + LINGER).and_then(|status| status.code());
         let cause = || self.cause(&io::Error::other("ssh or the agent was killed"));

@@ -10,8 +10,11 @@ const DOCKER: Engine = Engine {
 };
 const PODMAN: Engine = ENGINES[3];
 
+/// kbo does not see the engine's files, and the engine does not see kbo's socket.
+pub(super) const HIDE: &str = "for dir in /run/forwarded /var/lib/docker /var/lib/containerd /var/lib/containers; do mount --mkdir -t tmpfs none $dir; done";
+
 /// Serves /run/forwarded/engine.sock in the background.
-fn forward(to: &str) -> String {
+pub(super) fn forward(to: &str) -> String {
     format!(
         "socat -t 600 UNIX-LISTEN:/run/forwarded/engine.sock,fork,unlink-early {to} >/dev/null 2>&1 &
         until [ -S /run/forwarded/engine.sock ]; do sleep 0.1; done; export DOCKER_HOST=unix:///run/forwarded/engine.sock"
@@ -104,10 +107,8 @@ pub(super) fn forwarded(scene: &mut Scene) -> Result<()> {
     for (engine, socket) in [(DOCKER, "/run/docker.sock"), (PODMAN, "/run/podman/podman.sock")] {
         let desk = Desk::open(scene, engine)?;
         let records = desk.run_kafka("")?;
-        // kbo sees neither the engine's files nor its processes, and the engine does not see kbo's socket.
-        let hide = "for dir in /run/forwarded /var/lib/docker /var/lib/containerd /var/lib/containers; do mount -t tmpfs none $dir; done";
         let script = format!(
-            "{hide}\n{}\nkbo \"$@\" --container kafka\n",
+            "{HIDE}\n{}\nkbo \"$@\" --container kafka\n",
             forward(&format!("UNIX:{socket}"))
         );
         desk.machine.write("/run/forwarded/laptop", &script)?;

@@ -56,7 +56,7 @@ impl Disk {
 
     /// Makes everything on it durable.
     pub(super) fn sync(&self) -> Result<()> {
-        rustix::fs::syncfs(File::open(&self.mount)?).with_context(|| format!("cannot sync {}", self.mount.display()))
+        system(&["sync", "--file-system", &self.mount.to_string_lossy()])
     }
 
     /// From here on nothing reaches the loop file, and every access fails.
@@ -126,7 +126,11 @@ impl OwnRoot {
         let found = root.metadata()?.dev();
         ensure!(found == device, "{} is on another device", mount.display());
         // The number of a loop device is given out again.
-        let backing = format!("/sys/dev/block/{}:{}/loop/backing_file", major(found), minor(found));
+        let backing = format!(
+            "/sys/dev/block/{}:{}/loop/backing_file",
+            major(found as _),
+            minor(found as _)
+        );
         let backing = fs::read_to_string(backing).unwrap_or_default();
         ensure!(
             backing.strip_suffix('\n').map(Path::new) == Some(image),
