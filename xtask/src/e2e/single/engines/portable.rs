@@ -10,7 +10,7 @@ use crate::manual;
 const STEPS: &str = r#"
 kbo init --container kafka --name shop --cold /root/store --out kbo.toml
 printf '[hooks]\nbefore = [["sh", "-c", "/opt/kbo status --json >status; true"]]\n' >>kbo.toml
-kbo backup --instant
+kbo backup --instant && kbo restore latest --yes
 grep -q '"purpose"' status
 
 (umask 077; echo 'two words' >passphrase)
