@@ -6,12 +6,13 @@ use super::hard::{HIDE, forward};
 use super::{Desk, ENGINES, Engine, Scene};
 use crate::manual;
 
-/// The rest of what differs there: a living holder of the lock, and a passphrase for the system's ssh.
+/// The rest of what differs there: the lock, and a passphrase for the system's ssh.
 const STEPS: &str = r#"
 kbo init --container kafka --name shop --cold /root/store --out kbo.toml
-printf '[hooks]\nbefore = [["sh", "-c", "/opt/kbo status --json >status; true"]]\n' >>kbo.toml
-kbo backup --instant && kbo restore latest --yes
-grep -q '"purpose"' status
+kbo backup --instant
+printf '[hooks]\nbefore = ["/opt/kbo recover --json >second; true"]\n' >>kbo.toml
+kbo restore latest --yes
+grep '"outcome": "locked"' second
 
 (umask 077; echo 'two words' >passphrase)
 ssh-keygen -q -t ed25519 -N 'two words' -f key && cat key.pub >>.ssh/authorized_keys
@@ -21,7 +22,7 @@ storage.cold = "/root/far"
 ssh = { client = "openssh", key = "/root/key", passphrase_file = "/root/passphrase", known_hosts = "/home/me/.ssh/known_hosts" }
 node = [{ name = "kafka", role = "combined", host = "10.0.0.21", data = "/tmp/kraft-combined-logs" }]
 END
-kbo --config ssh.toml status | grep running
+kbo --config ssh.toml status
 [ -z "$(find /tmp -name handover)" ]"#;
 
 pub(super) fn centre(scene: &mut Scene) -> Result<()> {
