@@ -6,6 +6,7 @@ pub mod docker;
 #[doc(hidden)]
 pub mod kubernetes;
 mod lifetime;
+mod package;
 pub mod process;
 pub mod ssh;
 
