@@ -46,6 +46,8 @@ enum Task {
     Matrix(crate::matrix::Args),
     /// Follow the README on a bare Debian 13, and check that the machine stays as it was.
     Stranger(crate::stranger::Args),
+    /// Test kbo for ARM64 on an emulated machine, or lint and link it for macOS.
+    Cross { platform: lab::cross::Platform },
     /// Run the simulation, which tests all of kbo in memory with random faults.
     Sim(crate::sim::Args),
     /// Change the code in small ways, one at a time, and see that a test finds each.
@@ -74,6 +76,7 @@ impl Cli {
             Task::Manual(args) => !args.site,
             Task::Bench(args) => !args.local,
             Task::Dist(args) => args.check,
+            Task::Cross { .. } => true,
             Task::Lab { command } => matches!(command, lab::Command::Shell | lab::Command::Up { .. }),
             Task::Demo(_) | Task::S3(_) | Task::Matrix(_) | Task::Stranger(_) | Task::Soak(_) | Task::Instant(_) => {
                 true
@@ -113,6 +116,7 @@ impl Cli {
             Task::Lab { command } => crate::lab::run(command),
             Task::Matrix(args) => crate::matrix::run(&args),
             Task::Stranger(args) => crate::stranger::run(&args),
+            Task::Cross { platform } => lab::cross::run(platform),
             Task::Sim(args) => crate::sim::run(&args),
             Task::Mutants(args) => crate::mutants::run(&args),
             Task::Fuzz(args) => crate::fuzz::run(&args),

@@ -5,14 +5,14 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::num::NonZeroU16;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::process::{Child, ExitStatus};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use pty_process::Size;
-use pty_process::blocking::{Command, Pts, Pty};
+use pty_process::blocking::{Command, Pty};
 use rustix::termios::{LocalModes, tcgetattr};
 use vt100::Parser;
 
@@ -30,7 +30,7 @@ pub(crate) struct Terminal {
     child: Child,
     pty: Pty,
     /// Kept open, so that the terminal modes outlive the program.
-    _pts: Pts,
+    _pts: OwnedFd,
     written: Receiver<Vec<u8>>,
     parser: Parser,
     limit: Duration,
@@ -49,14 +49,15 @@ impl Terminal {
         let told = |error: &dyn std::fmt::Display| format!("no pseudo-terminal: {error}");
         let (pty, pts) = pty_process::blocking::open().map_err(|error| told(&error))?;
         pty.resize(Size::new(rows, columns)).map_err(|error| told(&error))?;
-        let mut command = Command::new(program)
+        let kept = pts.as_fd().try_clone_to_owned().map_err(|error| told(&error))?;
+        let command = Command::new(program)
             .args(arguments)
             .env("TERM", "xterm-256color")
             .env_remove("NO_COLOR")
             .envs(environment)
             .current_dir(folder);
         let child = command
-            .spawn_borrowed(&pts)
+            .spawn(pts)
             .map_err(|error| format!("{}: {error}", program.display()))?;
         let reading = pty.as_fd().try_clone_to_owned().map_err(|error| told(&error))?;
         let (heard, written) = channel();
@@ -73,7 +74,7 @@ impl Terminal {
         Ok(Self {
             child,
             pty,
-            _pts: pts,
+            _pts: kept,
             written,
             parser: Parser::new(size(rows)?, size(columns)?, 2000),
             limit,

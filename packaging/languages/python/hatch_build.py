@@ -17,6 +17,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 TAGS = {
     "linux-x86_64": "manylinux2014_x86_64.musllinux_1_1_x86_64",
     "linux-aarch64": "manylinux2014_aarch64.musllinux_1_1_aarch64",
+    "macos-aarch64": "macosx_15_0_arm64",
 }
 
 

@@ -3,6 +3,7 @@
 
 mod check;
 pub(crate) mod languages;
+mod macos;
 mod sign;
 mod tree;
 mod ways;
@@ -21,6 +22,9 @@ pub struct Args {
     /// Then install kbo in every way, and back up and restore a node with each, in the lab
     #[arg(long)]
     pub(crate) check: bool,
+    /// On a Mac: the folder target/dist/programs that a Linux has built from the same commit
+    #[arg(long, required = cfg!(target_os = "macos"), conflicts_with = "check")]
+    programs: Option<PathBuf>,
 }
 
 /// Programs needed for packaging, besides those that every build needs.
@@ -69,6 +73,9 @@ pub(crate) struct Made {
 ///
 /// Fails if something cannot be built or packed, or if the package does not work.
 pub fn run(args: &Args) -> Result<ExitCode> {
+    if let Some(of_linux) = &args.programs {
+        return macos::packages(of_linux).map(|()| ExitCode::SUCCESS);
+    }
     let made = make(For::HandingOut)?;
     if args.check {
         check::installed(&made, For::HandingOut)?;

@@ -8,6 +8,7 @@ mod authority;
 mod classes;
 mod clean;
 mod client;
+pub(crate) mod cross;
 mod docker_cluster;
 mod engine;
 mod image;

@@ -66,7 +66,7 @@ const OF_CONNECTIONS: [&str; 10] = [
 ];
 
 /// Further tasks, each with a guess of its minutes.
-const TASKS: [(&str, u64); 14] = [
+const TASKS: [(&str, u64); 16] = [
     ("manual", 25),
     ("manual --site", 5),
     ("test --suite doc", 5),
@@ -77,6 +77,8 @@ const TASKS: [(&str, u64); 14] = [
     ("semver", 20),
     ("demo", 8),
     ("stranger", 100),
+    ("cross arm64", 50),
+    ("cross macos", 25),
     ("damage", 20),
     ("fuzz --minutes 1", 25),
     ("soak --minutes 15", 25),
