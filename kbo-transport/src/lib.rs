@@ -14,6 +14,15 @@
 //!
 //! The feature `librdkafka`, which is on by default, builds the producer that replays records.
 
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "the servers on nodes and in containers are compiled only for Linux"
+    )
+)]
+
 pub mod agent;
 #[doc(hidden)]
 pub mod branch;

@@ -1,50 +1,28 @@
 //! `kbo agent` and the other processes that kbo starts by itself.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
-use kbo_transport::agent::{AgentLimits, serve_stdio};
-
-use crate::args::{AgentArgs, Command};
+use crate::args::Command;
 
 /// Waits until the helper containers that this process has started are removed.
 pub(crate) use kbo_transport::docker::helpers_gone;
 
 /// Serves as one of these processes; `None` for any other command.
 pub(crate) fn run(command: &Command) -> Option<ExitCode> {
-    Some(match command {
-        Command::Agent(args) => node(args),
-        // Freezes a container for the agent that started this process.
-        Command::FreezeAgent => kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
-        Command::JobAgent => {
-            log_warnings();
-            serve("the keeper of the Job", kbo_transport::agent::keep_job())
-        }
-        Command::AttachAgent { pid } => {
-            crate::output::line(&kbo_transport::node::serve_attach(*pid));
-            ExitCode::SUCCESS
-        }
-        Command::StoreAgent => store(),
-        Command::LogAgent(args) => crate::logging::file::serve(&args.file),
-        Command::Survey(args) => survey(&args.socket),
-        Command::DrillAgent => serve("the rehearsal", kbo_transport::drill::serve()),
-        Command::BranchAgent => serve("the host of branches", kbo_transport::branch::serve()),
-        Command::RelayAgent(args) => serve("the relay", kbo_transport::ssh::relay::serve(&args.socket)),
-        _ => return None,
-    })
-}
-
-/// Prints the Kafka containers of this machine's engine in one line.
-fn survey(socket: &str) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            crate::output::report_to_parent(&format!("the survey cannot start: {error}"));
-            return ExitCode::FAILURE;
-        }
-    };
-    crate::output::line(&runtime.block_on(kbo_transport::survey::answer(socket)));
-    ExitCode::SUCCESS
+    match command {
+        Command::StoreAgent => Some(store()),
+        Command::LogAgent(args) => Some(crate::logging::file::serve(&args.file)),
+        #[cfg(target_os = "linux")]
+        _ => linux::run(command),
+        // Only Linux can be a node. The agent still names its protocol, by which the library knows its program.
+        #[cfg(not(target_os = "linux"))]
+        Command::Agent(_) => Some(serve(
+            "the agent",
+            kbo_transport::agent::write_hello(tokio::io::stdout()),
+        )),
+        #[cfg(not(target_os = "linux"))]
+        _ => None,
+    }
 }
 
 /// Two threads are enough for one client. If they cannot be started, that is reported.
@@ -93,24 +71,72 @@ fn store() -> ExitCode {
     std::process::exit(i32::from(served.is_err()));
 }
 
-/// An agent's standard error goes to its client, and a keeper's into the log of its Job.
-fn log_warnings() {
-    let level = tracing_subscriber::filter::LevelFilter::WARN;
-    tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
-        .with_max_level(level)
-        .with_ansi(false)
-        .without_time()
-        .init();
-}
+/// The processes on nodes and in containers.
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::process::ExitCode;
+    use std::time::Duration;
 
-/// Serves the node until the client says goodbye. If the client vanishes, the agent first undoes what the client left
-/// unfinished.
-fn node(args: &AgentArgs) -> ExitCode {
-    log_warnings();
-    let limits = AgentLimits {
-        silence: Duration::from_secs(args.silence),
-        ..AgentLimits::default()
-    };
-    serve("the agent", serve_stdio(limits))
+    use kbo_transport::agent::{AgentLimits, serve_stdio};
+
+    use super::serve;
+    use crate::args::{AgentArgs, Command};
+
+    pub(super) fn run(command: &Command) -> Option<ExitCode> {
+        Some(match command {
+            Command::Agent(args) => node(args),
+            // Freezes a container for the agent that started this process.
+            Command::FreezeAgent => {
+                kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+            }
+            Command::JobAgent => {
+                log_warnings();
+                serve("the keeper of the Job", kbo_transport::agent::keep_job())
+            }
+            Command::AttachAgent { pid } => {
+                crate::output::line(&kbo_transport::node::serve_attach(*pid));
+                ExitCode::SUCCESS
+            }
+            Command::Survey(args) => survey(&args.socket),
+            Command::DrillAgent => serve("the rehearsal", kbo_transport::drill::serve()),
+            Command::BranchAgent => serve("the host of branches", kbo_transport::branch::serve()),
+            Command::RelayAgent(args) => serve("the relay", kbo_transport::ssh::relay::serve(&args.socket)),
+            _ => return None,
+        })
+    }
+
+    /// Prints the Kafka containers of this machine's engine in one line.
+    fn survey(socket: &str) -> ExitCode {
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => {
+                crate::output::report_to_parent(&format!("the survey cannot start: {error}"));
+                return ExitCode::FAILURE;
+            }
+        };
+        crate::output::line(&runtime.block_on(kbo_transport::survey::answer(socket)));
+        ExitCode::SUCCESS
+    }
+
+    /// An agent's standard error goes to its client, and a keeper's into the log of its Job.
+    fn log_warnings() {
+        let level = tracing_subscriber::filter::LevelFilter::WARN;
+        tracing_subscriber::fmt()
+            .with_writer(std::io::stderr)
+            .with_max_level(level)
+            .with_ansi(false)
+            .without_time()
+            .init();
+    }
+
+    /// Serves the node until the client says goodbye. If the client vanishes, the agent first undoes what the client left
+    /// unfinished.
+    fn node(args: &AgentArgs) -> ExitCode {
+        log_warnings();
+        let limits = AgentLimits {
+            silence: Duration::from_secs(args.silence),
+            ..AgentLimits::default()
+        };
+        serve("the agent", serve_stdio(limits))
+    }
 }

@@ -13,13 +13,17 @@ pub mod client;
 mod connection;
 pub mod files;
 mod json;
+#[cfg(target_os = "linux")]
 mod keeper;
 mod limits;
 mod operations;
 pub mod proto;
+#[cfg(target_os = "linux")]
 pub mod serve;
+#[cfg(target_os = "linux")]
 pub mod shelf;
 mod slot;
+#[cfg(target_os = "linux")]
 pub mod stdio;
 mod tender;
 #[cfg(test)]
@@ -28,8 +32,13 @@ mod wire;
 
 pub use client::RemoteNode;
 pub use connection::read_hello;
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub use keeper::keep_job;
 pub use limits::ClientLimits;
+#[cfg(target_os = "linux")]
 pub use serve::{AgentLimits, serve};
+#[cfg(target_os = "linux")]
 pub use stdio::serve_stdio;
+#[doc(hidden)]
+pub use wire::write_hello;

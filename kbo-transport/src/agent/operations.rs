@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{RemoteNode, WRONG_REPLY, violation};
 use super::files::Files;
 use super::proto::{ProtoError, decode_and_wipe};
+#[cfg(target_os = "linux")]
 use super::serve::Session;
 use crate::carriers::Carrier;
 use crate::node::LocalNode;
@@ -102,6 +103,7 @@ macro_rules! protocol {
 
         /// Answers the payload of a request frame. Extensions are told by their key: an untagged enum would leave copies of secrets
         /// in memory.
+#[cfg(target_os = "linux")]
         pub(super) async fn dispatch(session: &mut Session, json: Bytes) -> Result<(), ProtoError> {
             $($(if json.starts_with(concat!("{\"", stringify!($extension), "\":").as_bytes()) {
                 return session.extension::<$Extension>(decode_and_wipe(json)?).await;

@@ -10,14 +10,14 @@ use kbo_core::agent::{Agent, AgentTimes, Leases, Standing};
 use kbo_core::ports::node::{ArchiveRequest, KafkaAnswer, NodeData, NodeError, NodeErrorKind, StageRequest};
 use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSource, CutKey};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::frames::{FrameSink, FrameSource, Incoming, progress, send_reply};
-use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, Request, decode_and_wipe, encode};
+use super::proto::{Frame, Open, ProtoError, Reply, Request, decode_and_wipe};
 use super::shelf::{DiskShelf, new_holder};
-use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer};
+use super::wire::{Inbox, Outbox, spawn_reader, spawn_writer, write_hello};
 use crate::carriers::docker::way;
 use crate::node::{Engine, Freezing, LocalNode, NodeSpec};
 use crate::system_clock::SystemClock;
@@ -60,11 +60,9 @@ where
     W: AsyncWrite + Send + Unpin + 'static,
 {
     let broken = |error: ProtoError| NodeError::new(NodeErrorKind::Agent, format!("cannot reach the client: {error}"));
-    writer.write_all(MAGIC).await.map_err(|error| broken(error.into()))?;
+    write_hello(&mut writer).await.map_err(broken)?;
     let (inbox, mut reading) = spawn_reader(reader, limits.silence);
     let (outbox, writing) = spawn_writer(writer, limits.heartbeat, Frame::Heartbeat);
-    let hello = encode(&Hello::ours()).map_err(broken)?;
-    let _ = outbox.send(Frame::Hello(hello)).await;
 
     let in_job = super::keeper::enrol(crate::kubernetes::Sign::Clients);
     let served = match Session::open(inbox, outbox, limits).await {

@@ -25,10 +25,6 @@ const PORTION: usize = 64 << 10;
 /// # Errors
 /// The same as for [`serve`].
 pub async fn serve_stdio(limits: AgentLimits) -> Result<(), NodeError> {
-    if !kbo_archive::system::IS_LINUX {
-        // Only Linux can be a node. The agent still names its protocol, by which the library knows its program.
-        return serve(tokio::io::empty(), tokio::io::stdout(), limits).await;
-    }
     let failed = |what: &str, error: &dyn std::fmt::Display| {
         NodeError::new(NodeErrorKind::Agent, format!("the agent cannot {what}: {error}"))
     };

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::proto::{Frame, ProtoError};
+use super::proto::{Frame, Hello, MAGIC, ProtoError, encode};
 
 /// Number of frames in a channel: enough to keep both sides busy, without using much of the agent's memory.
 const QUEUE: usize = 4;
@@ -108,6 +108,15 @@ where
         let _ = writer.shutdown().await;
     });
     (outbox, task)
+}
+
+/// What an agent says first.
+///
+/// # Errors
+/// Fails if the stream does.
+pub async fn write_hello(mut writer: impl AsyncWrite + Unpin) -> Result<(), ProtoError> {
+    writer.write_all(MAGIC).await?;
+    Ok(write_frame(&mut writer, &Frame::Hello(encode(&Hello::ours())?)).await?)
 }
 
 /// Sends bytes of any length as data frames.

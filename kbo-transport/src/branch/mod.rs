@@ -20,22 +20,30 @@
 //! | `applications`, `deleted` | in the host | warns of what is not isolated; frees the space of deleted topics |
 
 mod applications;
+#[cfg(target_os = "linux")]
 mod daemon;
+#[cfg(target_os = "linux")]
 mod deleted;
 mod door;
 mod forwarder;
+#[cfg(target_os = "linux")]
 mod gate;
 mod hosts;
 mod image;
+#[cfg(target_os = "linux")]
 mod jvm;
 mod listing;
 mod network;
 mod owner;
 mod ports;
+#[cfg(target_os = "linux")]
 mod registry;
 mod rota;
+#[cfg(target_os = "linux")]
 mod server;
+#[cfg(target_os = "linux")]
 mod session;
+#[cfg(target_os = "linux")]
 mod settings;
 
 use std::net::Ipv4Addr;
@@ -50,6 +58,7 @@ use kbo_core::served::Served;
 use serde::{Deserialize, Serialize};
 
 pub use applications::{is_key_of_connect, is_named_for_connect};
+#[cfg(target_os = "linux")]
 pub use daemon::serve;
 pub use door::Alias;
 pub use hosts::{Host, Hosts};

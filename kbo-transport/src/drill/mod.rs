@@ -14,12 +14,16 @@
 //!
 //! A rehearsal is not a run: there is nothing to lock, journal or undo.
 
+#[cfg(target_os = "linux")]
 pub(crate) mod holder;
+#[cfg(target_os = "linux")]
 mod inquiry;
 pub(crate) mod line;
 pub(crate) mod logs;
+#[cfg(target_os = "linux")]
 mod loopback;
 pub(crate) mod sandbox;
+#[cfg(target_os = "linux")]
 pub(crate) mod setup;
 
 use std::path::{Path, PathBuf};
@@ -31,6 +35,7 @@ use kbo_core::manifest::Manifest;
 use kbo_core::topics::Holdings;
 use serde::{Deserialize, Serialize};
 
+#[cfg(target_os = "linux")]
 pub use holder::serve;
 #[doc(hidden)]
 pub use line::Line;
