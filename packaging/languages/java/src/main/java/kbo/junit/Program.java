@@ -5,10 +5,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.Comparator;
 import java.util.Locale;
 import java.util.UUID;
 
@@ -50,8 +52,21 @@ final class Program {
         if (named.isAbsolute()) {
             return named.resolve("kbo/programs");
         }
+        if (Files.isWritable(home)) {
+            return home.resolve(".cache/kbo/programs");
+        }
         // The user of a CI container often has no home.
-        return Files.isWritable(home) ? home.resolve(".cache/kbo/programs") : Files.createTempDirectory("kbo");
+        Path temporary = Files.createTempDirectory("kbo");
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> remove(temporary)));
+        return temporary;
+    }
+
+    private static void remove(Path folder) {
+        try (var paths = Files.walk(folder)) {
+            paths.sorted(Comparator.reverseOrder()).forEach(path -> path.toFile().delete());
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     /** Other JVMs may do the same at once, and none may see a part of the file. */
