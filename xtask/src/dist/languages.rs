@@ -18,7 +18,7 @@ pub(crate) const LANGUAGES: [(&str, (&str, &str)); 3] = [
 
 /// Writes the packages of one language into `folder`, and returns them.
 pub(crate) fn package(language: &str, programs: &Path, folder: &Path) -> Result<Vec<PathBuf>> {
-    let stage = emptied(folder.join("stage"))?;
+    let stage = emptied(folder.join(format!("stage-{language}")))?;
     let (work, out) = (emptied(stage.join("work"))?, emptied(stage.join("out"))?);
     let mut build = script("packaging/languages/build.sh", &work)?;
     output(build.arg(language).env("PROGRAMS", programs).env("OUT", &out))?;

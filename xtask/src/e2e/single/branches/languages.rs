@@ -1,6 +1,7 @@
 //! The packages for Python, Java and Node, installed from their files as the manual says. `xtask/lab/languages.sh` has the commands.
 
 use std::fs;
+use std::panic::resume_unwind;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
@@ -41,9 +42,17 @@ fn installed(scene: &Scene) -> Result<Project<'_>> {
         fs::write(project.folder.join(name), manual::file(PAGE, name)?)?;
     }
     let programs = dist::programs_of_the_tests(&scene.dir)?;
-    for (language, tool) in languages::LANGUAGES {
-        lab::install(&[tool])?;
-        languages::package(language, &programs, &project.folder)?;
+    let (programs, folder) = (&programs, &project.folder);
+    // Each build waits for its downloads for much of its time.
+    std::thread::scope(|scope| {
+        let builds = languages::LANGUAGES.map(|(language, tool)| {
+            scope.spawn(move || lab::install(&[tool]).and_then(|()| languages::package(language, programs, folder)))
+        });
+        builds
+            .into_iter()
+            .try_for_each(|build| build.join().unwrap_or_else(|panic| resume_unwind(panic)).map(drop))
+    })?;
+    for (language, _) in languages::LANGUAGES {
         step(&project, language, "layer")?.expect(0)?;
         let killed = step(&project, language, "killed")?.expect(137)?;
         let state = Path::new(killed.stdout.trim());
