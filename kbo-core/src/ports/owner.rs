@@ -184,12 +184,10 @@ pub fn holder(run: &RunId, owner: Option<&Owner>) -> String {
 impl std::fmt::Display for LeftUndone {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let whose = holder(&self.run, self.owner.as_ref());
-        match &self.error {
-            None if let Some(others) = &self.left_down => {
-                write!(f, "a dead run was undone ({whose}), but {others}")
-            }
-            None => write!(f, "a dead run was undone ({whose})"),
-            Some(error) => write!(f, "a dead run cannot be undone yet ({whose}): {error}"),
+        match (&self.error, &self.left_down) {
+            (None, Some(others)) => write!(f, "a dead run was undone ({whose}), but {others}"),
+            (None, None) => write!(f, "a dead run was undone ({whose})"),
+            (Some(error), _) => write!(f, "a dead run cannot be undone yet ({whose}): {error}"),
         }
     }
 }
