@@ -1,8 +1,7 @@
 //! Chunks on their way out of a bucket, for restores and copies.
 //!
 //! A reader names the chunks that it needs next, and they are downloaded while it works, neighbours by one request. Replicas need the same
-//! chunks at about the same time, so the readers share what was downloaded last. If the bucket is the slowest part, that keeps them
-//! together: whoever is ahead waits for the bucket, and the others catch up.
+//! chunks, so the readers share what was downloaded last, and go in a [`Convoy`].
 //!
 //! Verifications do not come by here. They ask the bucket each time.
 
@@ -14,6 +13,7 @@ use kbo_core::manifest::Sha256;
 
 use crate::backend::{Backend, Kind};
 use crate::budget::{Budget, Reservation};
+use crate::convoy::{Convoy, Member};
 use crate::format::{Blob, BlobKind};
 use crate::output::is_usual;
 use crate::repository::Repository;
@@ -22,6 +22,10 @@ use crate::repository::Repository;
 const KEPT: (usize, usize) = (24 << 20, 1024);
 /// Of that, the bytes that are downloaded ahead, for all readers together.
 const AHEAD: usize = 16 << 20;
+/// Bytes by which a reader may be ahead of its replicas. With a usual chunk and [`AHEAD`], that is what is kept.
+const LEAD: usize = 6 << 20;
+/// How long it waits for them at each chunk. That is less than any `limits.store_timeout_seconds`.
+const WAIT: Duration = Duration::from_millis(800);
 /// A node that takes longer for a chunk is busy with something else.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A reader asks for so many chunks at once, and is twice as many ahead at most.
@@ -34,6 +38,7 @@ pub(crate) struct Downloads {
     state: Mutex<State>,
     /// For decrypted chunks, also those of a folder.
     budget: Budget,
+    convoy: Convoy,
 }
 
 impl Default for Downloads {
@@ -41,6 +46,7 @@ impl Default for Downloads {
         Self {
             state: Mutex::default(),
             budget: Budget::new(PATIENCE),
+            convoy: Convoy::new(LEAD, WAIT),
         }
     }
 }
@@ -148,6 +154,7 @@ pub(crate) struct Reader<'a> {
     expected: VecDeque<Option<Expected>>,
     /// For the chunk that it has read last.
     reservation: Option<Reservation<'a>>,
+    member: Member<'a>,
 }
 
 impl<'a> Reader<'a> {
@@ -157,6 +164,7 @@ impl<'a> Reader<'a> {
             repository,
             expected,
             reservation: None,
+            member: repository.downloads.convoy.join(),
         }
     }
 
@@ -212,11 +220,11 @@ impl<'a> Reader<'a> {
     /// arrived whole: the caller reads it then.
     pub(crate) fn next(&mut self, id: Sha256) -> Option<(Blob, Vec<u8>)> {
         self.release();
-        self.reservation = self
-            .repository
-            .downloads
-            .budget
-            .reserve(self.place(id).map_or(0, |(_, blob)| blob.length as usize));
+        let length = self.place(id).map_or(0, |(_, blob)| blob.length as usize);
+        if !self.repository.backend().is_near() {
+            self.member.advance(id, length);
+        }
+        self.reservation = self.repository.downloads.budget.reserve(length);
         self.download(&[id], 1);
         let Expected { blob, range } = self.expected.pop_front()?.filter(|next| next.blob.id == id)?;
         let sealed = range.content(&**self.repository.backend())?;

@@ -21,6 +21,7 @@ mod cache;
 mod catalog;
 mod check;
 mod clusters;
+mod convoy;
 mod copy;
 mod crypto;
 mod dataset;

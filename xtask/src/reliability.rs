@@ -165,6 +165,8 @@ mod tests {
             "bench repository",
             "bench bucket",
             "bench load",
+            "bench partitions",
+            "bench suite",
             "bench change",
         ] {
             assert!(has_place(PERFORMANCE, task), "{task}");

@@ -18,6 +18,7 @@ use super::ports::Ports;
 use super::registry::{Registry, Unpacked};
 use super::server::Server;
 use super::session::Session;
+use super::shortcut::{self, Shortcut};
 use super::{Entrance, GUEST, PRIVATE, ROOT, SOCKET, Wish, door, forwarder, lock};
 use crate::drill::holder::room;
 use crate::drill::line::{Holder, frames};
@@ -52,12 +53,15 @@ pub async fn serve() -> io::Result<()> {
         ports: Mutex::default(),
         awaited: Mutex::default(),
     }));
-    std::thread::spawn(move || {
-        for socket in listener.incoming().flatten() {
-            let _ = std::thread::Builder::new()
-                .spawn(move || Session::new(host, &socket).attend(frames(BufReader::new(&socket)), &socket));
-        }
-    });
+    if let Some(shortcut) = std::env::var(shortcut::VARIABLE)
+        .ok()
+        .as_deref()
+        .and_then(Shortcut::parse)
+        && let Ok(listener) = shortcut.listen()
+    {
+        std::thread::spawn(move || host.take_lines(&listener, Some(&shortcut)));
+    }
+    std::thread::spawn(move || host.take_lines(&listener, None));
     let is_guest = std::env::var_os(GUEST).is_some() && has_route();
     while tokio::time::timeout(Duration::from_secs(1), terminated.recv())
         .await
@@ -91,11 +95,25 @@ pub(super) struct Daemon {
 }
 
 impl Daemon {
+    fn take_lines(&'static self, listener: &UnixListener, shortcut: Option<&Shortcut>) {
+        let _runtime = self.runtime.enter();
+        std::thread::scope(|scope| {
+            let callers = listener.incoming().flatten();
+            for socket in callers.filter(|caller| shortcut.is_none_or(|shortcut| shortcut.knows(caller))) {
+                let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
+                    if shortcut.is_none_or(|shortcut| shortcut.admits(&socket)) {
+                        Session::new(self, &socket).attend(frames(BufReader::new(&socket)), &socket);
+                    }
+                });
+            }
+        });
+    }
+
     pub(super) fn java(&self) -> Result<&Java, NodeError> {
         self.java.as_ref().map_err(Clone::clone)
     }
 
-    /// The registry, if there is room for so many bytes and for one more Kafka. Templates that nobody uses give way.
+    /// The registry, if there is room for so many bytes and for one more Kafka. Further spares give way, and then unused templates.
     pub(super) fn with_room(&self, bytes: u64, partitions: usize) -> Result<MutexGuard<'_, Registry>, NodeError> {
         let begun = Instant::now();
         loop {
@@ -105,6 +123,11 @@ impl Daemon {
             let Err(refusal) = registry.check_room(bytes, partitions, jvms) else {
                 return Ok(registry);
             };
+            let retired = Vec::from_iter(registry.templates.values_mut().flat_map(|one| one.spares.retire()));
+            if !retired.is_empty() {
+                drop(registry);
+                continue;
+            }
             let (is_busy, evicted) = (registry.starts_spares(), registry.evict(bytes, room(ROOT)?.disk));
             drop(registry);
             if evicted.is_empty() {

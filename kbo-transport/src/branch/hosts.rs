@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use super::door::Door;
 use super::owner::LABEL;
 use super::ports::QUIET;
+use super::shortcut::Shortcut;
 use super::{BranchInfo, Demand, Entrance, Network, Order, Owner, ROOT, SOCKET, Wish, rota};
 use crate::carriers::docker::Throwaway;
 use crate::drill::line::{Line, SILENCE, failed};
@@ -172,12 +173,22 @@ impl Hosts {
 
     pub(super) async fn greet(&self, host: &ContainerInspectResponse) -> Result<Line, NodeError> {
         let name = host.name.as_deref().unwrap_or_default().trim_start_matches('/');
+        let hello = |mut line: Line| async move { line.ask::<()>(Order::Hello, &|_| {}).await.map(|()| line) };
+        let by_shortcut = || async move {
+            let pipe = Shortcut::of(host)?.connect().await?;
+            hello(Line::new(name.to_owned(), pipe)).await.ok()
+        };
         let greeting = async {
+            if let Some(line) = by_shortcut().await {
+                return Ok(line);
+            }
             let pipe = self.engine.run_beside(host, &["relay-agent", SOCKET]).await?;
             let mut line = Line::new(name.to_owned(), pipe);
             // The relay announces itself.
             line.next_line().await?;
-            line.ask::<()>(Order::Hello, &|_| {}).await.map(|()| line)
+            let line = hello(line).await?;
+            // A new host listens only now, and is about to get a template.
+            Ok(by_shortcut().await.unwrap_or(line))
         };
         let greeted = tokio::time::timeout(GREETING, greeting).await;
         greeted.unwrap_or_else(|_| Err(failed(&format!("the container {name} does not answer"))))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
-use super::{ROOT, cannot, lock};
+use super::{ROOT, cannot, lock, shortcut, unsynced};
 use crate::drill::logs::last_errors;
 use crate::drill::setup::{FIND_JAVA, LOGGING, java_options};
 use crate::kafka::version_in;
@@ -20,9 +20,11 @@ use crate::kafka::version_in;
 const LAUNCHER: &[u8] = include_bytes!("Launcher.class");
 /// Kafka takes orders from anybody, so it runs as the user nobody.
 const NOBODY: u32 = 65_534;
-/// The heap grows only as branches need it. Java ignores an archive of classes that does not fit its jars.
+/// The heap grows only as branches need it. Java ignores an archive of classes that does not fit its jars. With its usual selector, log4j
+/// walks the stack for each of a partition's loggers.
 const OPTIONS: &str = "-Xms96m -Xmn48m -XX:MaxRAMPercentage=50 -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
-    -Dorg.apache.kafka.automatic.config.providers=none -Dlog4j2.disable.jmx=true";
+    -Dorg.apache.kafka.automatic.config.providers=none -Dlog4j2.disable.jmx=true \
+    -Dlog4j2.contextSelector=org.apache.logging.log4j.core.selector.BasicContextSelector";
 const CLASS_ARCHIVE: &str = "/opt/kafka/kafka.jsa";
 /// Time for the launcher to find Kafka's classes, or to stop a server.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -144,13 +146,12 @@ impl Java {
         java.args(["-cp", &self.class_path])
             .args(arguments)
             .env("MALLOC_ARENA_MAX", "2")
-            .uid(NOBODY);
-        let child = java
+            .env_remove(shortcut::VARIABLE)
+            .uid(NOBODY)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn();
-        let mut child = child.map_err(cannot("start Java"))?;
+            .stderr(Stdio::piped());
+        let mut child = unsynced::spawn(&mut java).map_err(cannot("start Java"))?;
         let (output, errors) = (child.stdout.take(), child.stderr.take());
         let jvm = Jvm {
             child: Mutex::new(child),

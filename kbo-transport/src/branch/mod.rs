@@ -4,8 +4,8 @@
 //! those, so the engine decides which of several processes creates it. It runs kbo ([`serve`]), which keeps templates and branches in the
 //! host's volume and their list in memory, and ends when all have expired. Only the order of the ports is noted elsewhere.
 //!
-//! A process reaches the host through the engine's `exec`, so only who may use the engine gives orders. A branch belongs to the line on which
-//! it was started, and ends with it unless it is detached.
+//! A process reaches the host through the engine's `exec` or the `shortcut`, so only who may use the engine gives orders. A branch belongs
+//! to the line on which it was started, and ends with it unless it is detached.
 //!
 //! | module | runs | purpose |
 //! |---|---|---|
@@ -15,7 +15,7 @@
 //! | `door` | on both sides | a container that gives one branch a fixed address |
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
-//! | `server`, `settings`, `jvm` | in the host | starts a Kafka, and proves that it serves the backup |
+//! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
 //! | `ports`, `gate` | in the host | which port a branch may get; the port of a branch |
 //! | `applications`, `deleted` | in the host | warns of what is not isolated; frees the space of deleted topics |
 
@@ -45,6 +45,11 @@ mod server;
 mod session;
 #[cfg(target_os = "linux")]
 mod settings;
+mod shortcut;
+#[cfg(target_os = "linux")]
+mod spares;
+#[cfg(target_os = "linux")]
+mod unsynced;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -7,6 +7,7 @@ use bollard::models::ContainerInspectResponse;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use serde_json::{Value, json};
 
+use super::shortcut::Shortcut;
 use super::{Entrance, GUEST};
 use crate::carriers::docker::Throwaway;
 use crate::carriers::unique_tag;
@@ -60,12 +61,15 @@ impl Network {
                 publish(body, FORWARDED, self.interface());
                 json!("bridge")
             }
-            Self::Loopback if shares_loopback(engine, body.clone()).await => json!("host"),
+            Self::Loopback if shares_loopback(engine, body.clone()).await => {
+                body["Env"] = Shortcut::variable().into_iter().collect();
+                json!("host")
+            }
             Self::Loopback => {
                 let all = crate::survey::placed(host).await?;
                 match all.iter().find(|placed| placed.own_mounts.is_some()) {
                     Some(own) => {
-                        body["Env"] = json!([format!("{GUEST}=1")]);
+                        body["Env"] = Shortcut::variable().into_iter().chain([format!("{GUEST}=1")]).collect();
                         json!(format!("container:{}", own.id))
                     }
                     // The engine is rootless, or in a virtual machine.

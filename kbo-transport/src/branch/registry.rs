@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
@@ -16,6 +15,7 @@ use kbo_core::text::human;
 use super::gate::Gate;
 use super::server::Server;
 use super::settings::Settings;
+use super::spares::Spares;
 use super::{BranchInfo, BranchList, BranchState, ROOT, TemplateInfo, Wish};
 use crate::carriers::unique_tag;
 use crate::drill::Room;
@@ -67,8 +67,7 @@ impl Drop for Scratch {
 /// A template that further lines can claim.
 pub(super) struct Shelved {
     pub(super) backup: Arc<Unpacked>,
-    /// The Kafka for the next branch, which starts while the last one is used. If it fails, the next request finds out why.
-    pub(super) spare: Option<JoinHandle<Option<Server>>>,
+    pub(super) spares: Spares,
     expiry: Expiry,
 }
 
@@ -76,7 +75,7 @@ impl From<Arc<Unpacked>> for Shelved {
     fn from(backup: Arc<Unpacked>) -> Self {
         Self {
             backup,
-            spare: None,
+            spares: Spares::default(),
             expiry: Expiry::of(Duration::ZERO),
         }
     }
@@ -225,7 +224,13 @@ impl Registry {
             .iter()
             .filter(|(_, branch)| branch.time_left() == Some(Duration::ZERO));
         let idle = Vec::from_iter(idle.map(|(name, _)| name.clone()));
-        let servers = idle.iter().filter_map(|name| self.remove(name)).collect();
+        let mut servers = Vec::from_iter(idle.iter().filter_map(|name| self.remove(name)));
+        let spares = self.templates.values_mut().map(|one| &mut one.spares);
+        servers.extend(
+            spares
+                .filter(|spares| spares.is_in_a_lull(Instant::now()))
+                .flat_map(Spares::retire),
+        );
         (servers, self.take(&self.unused(Expiry::has_come)))
     }
 
@@ -243,10 +248,7 @@ impl Registry {
 
     /// Whether a template is only in use because its spare is starting.
     pub(super) fn starts_spares(&self) -> bool {
-        self.templates
-            .values()
-            .flat_map(|one| &one.spare)
-            .any(|spare| !spare.is_finished() && spare.thread().id() != std::thread::current().id())
+        self.templates.values().any(|one| one.spares.is_starting())
     }
 
     /// The keys of the templates that are due, and that neither a branch nor a line has.

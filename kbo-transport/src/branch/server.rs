@@ -23,6 +23,8 @@ use crate::kafka::Plain;
 
 /// Time between two questions to a Kafka that is about to give the right answer.
 const PAUSE: Duration = Duration::from_millis(10);
+/// After this time, the first client has to wait for the rest of the warm-up.
+const WARM_UP: Duration = Duration::from_secs(2);
 
 /// A Kafka with its folder and its port. Dropping it stops the Kafka, which takes a while.
 pub(super) struct Server {
@@ -77,6 +79,14 @@ impl Server {
                 Err(_) => std::thread::sleep(PAUSE + begun.elapsed() / 20),
             }
         };
+        // Otherwise the first client would be told to ask again, which some do only after a second.
+        let (broker, begun) = (Plain::at(kafka), Instant::now());
+        while broker.warm_up(WARM_UP).is_err() && begun.elapsed() < WARM_UP {
+            if !jvm.runs(&file) {
+                return Err(jvm.failure("Kafka has ended while it started"));
+            }
+            std::thread::sleep(PAUSE);
+        }
         if let Some(delay) = settings.deletion_delay {
             server.sweeper = Some(deleted::keep_sweeping(log_dir, delay).map_err(cannot("start a thread"))?);
         }

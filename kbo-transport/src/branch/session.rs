@@ -24,6 +24,7 @@ use super::ports::{Offer, Shortage};
 use super::registry::{Branch, Scratch, Unpacked};
 use super::server::prove;
 use super::settings::{self, Settings};
+use super::spares::Spares;
 use super::{
     BranchInfo, Demand, Entrance, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, ROOT, TemplateInfo, Wish, applications,
     cannot, lock,
@@ -269,30 +270,27 @@ impl<'a> Session<'a> {
         let hostname = wish.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
         // If the start fails, the next attempt finds the template, and the user the container's log.
         lock(&host.registry).renew(&self.key, &wish, wish.idle);
-        let mut registry = host.with_room(0, 0)?;
-        let spare = registry
-            .templates
-            .get_mut(&self.key)
-            .and_then(|one| one.spare.take_if(|_| has_spares));
-        drop(registry);
-        let spare = spare
-            .and_then(|spare| spare.join().ok()?)
-            .filter(|server| !server.is_lost() && server.gates[0].address().starts_with(&hostname));
+        let limit = Spares::limit(holder::room(ROOT)?.memory);
+        drop(host.with_room(0, 0)?);
+        let next_spare = || {
+            let mut registry = lock(&host.registry);
+            let template = registry.templates.get_mut(&self.key).filter(|_| has_spares)?;
+            template.spares.take(limit, Instant::now())
+        };
+        let spare = std::iter::from_fn(next_spare)
+            .filter_map(|spare| spare.join().ok()?)
+            .find(|server| !server.is_lost())
+            .filter(|server| server.gates[0].address().starts_with(&hostname));
         let server = match spare.map_or_else(|| host.start(backup, &wish, entrance), |spare| Ok(Some(spare)))? {
             Some(server) if server.open(host.java()?)? => server,
             _ => return Ok(None),
         };
 
         let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, lock(&host.registry));
-        if let Some(one) = registry
-            .templates
-            .get_mut(&self.key)
-            .filter(|one| has_spares && is_warm && one.spare.is_none())
-        {
+        if let Some(one) = registry.templates.get_mut(&self.key).filter(|_| has_spares && is_warm) {
             let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
-            one.spare = std::thread::Builder::new()
-                .spawn(move || host.start(&backup, &wish, &entrance).ok().flatten())
-                .ok();
+            one.spares
+                .refill(move || host.start(&backup, &wish, &entrance).ok().flatten());
         }
         let branch = Branch::new(server, (&self.key, &backup.info), wish, entrance.network.clone());
         let info = branch.info.clone();

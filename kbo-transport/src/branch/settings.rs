@@ -19,11 +19,11 @@ const ONE_NODE: &str = "node.id=1 process.roles=broker,controller controller.lis
 
 /// Few threads and small buffers, because many branches share a JVM. A branch never starts again, so it need not stop in order. Without
 /// the controller's empty records, its metadata log grows only when something changes.
-const SMALL: &str = "num.network.threads=1 num.io.threads=2 background.threads=2 num.recovery.threads.per.data.dir=1 \
+const SMALL: &str = "num.network.threads=1 num.io.threads=2 background.threads=2 num.recovery.threads.per.data.dir=2 \
     num.replica.fetchers=1 group.coordinator.threads=1 share.coordinator.threads=1 log.cleaner.threads=1 \
     log.cleaner.dedupe.buffer.size=4194304 offsets.load.buffer.size=262144 transaction.state.log.load.buffer.size=262144 \
     share.coordinator.load.buffer.size=262144 metric.reporters= auto.include.jmx.reporter=false controller.quorum.append.linger.ms=0 \
-    controlled.shutdown.enable=false metadata.max.idle.interval.ms=0";
+    controlled.shutdown.enable=false metadata.max.idle.interval.ms=0 internal.metadata.max.batch.size.in.bytes=2097152";
 
 /// The start scripts that take Kafka's settings from variables, each with the prefix of those.
 const SCRIPTS: [(&str, &str); 3] = [
@@ -99,6 +99,9 @@ impl Settings {
         [first, second, own, controller]: [SocketAddr; 4],
     ) -> Self {
         self.set(SMALL);
+        if !self.metadata.has_topic(kbo_core::topics::COMMITS) {
+            self.set("offsets.topic.num.partitions=1");
+        }
         let (mut clients, mut told) = (String::new(), String::new());
         for (address, (name, listener)) in advertised.iter().zip([("PLAINTEXT", first), ("ALIAS", second)]) {
             clients += &format!("{name}://{listener},");

@@ -1,7 +1,7 @@
 //! Carriers start the agent on a node and connect to it. A new one is a module here that implements [`Carrier`].
 
 mod binary;
-mod complaints;
+pub(crate) mod complaints;
 pub mod docker;
 #[doc(hidden)]
 pub mod kubernetes;
@@ -84,7 +84,7 @@ pub struct AgentPipe {
 
 impl AgentPipe {
     /// The pipe of an agent that sees the node's paths as they are configured.
-    fn new(
+    pub(crate) fn new(
         reader: impl AsyncRead + Send + Unpin + 'static,
         writer: impl AsyncWrite + Send + Unpin + 'static,
         complaints: &complaints::Complaints,

@@ -21,6 +21,8 @@ use crate::carriers::AgentPipe;
 
 /// How long either end may say nothing. A container is silent longest while its disk takes the end of an archive.
 pub(crate) const SILENCE: Duration = Duration::from_secs(15 * 60);
+/// Most bytes of an archive in a frame.
+const PIECE: usize = 1 << 20;
 /// Time between two reports of progress.
 const REPORTS: Duration = Duration::from_millis(250);
 
@@ -65,7 +67,7 @@ impl Line {
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), NodeError> {
-        for piece in bytes.chunks(1 << 20) {
+        for piece in bytes.chunks(PIECE) {
             self.frame(piece).await?;
         }
         Ok(())
@@ -182,9 +184,10 @@ pub(crate) trait Holder {
 /// The frames of a stream, until it ends or fails.
 pub(crate) fn frames(mut input: impl Read) -> impl Iterator<Item = Bytes> {
     let next = move || {
-        let (mut length, mut frame) = ([0; 4], vec![]);
+        let mut length = [0; 4];
         input.read_exact(&mut length).ok()?;
-        let length = u64::from(u32::from_be_bytes(length));
+        let length = u32::from_be_bytes(length);
+        let (mut frame, length) = (Vec::with_capacity(PIECE.min(length as usize)), u64::from(length));
         ((&mut input).take(length).read_to_end(&mut frame).ok()? as u64 == length).then(|| frame.into())
     };
     std::iter::from_fn(next).fuse()

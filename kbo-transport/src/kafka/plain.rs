@@ -72,6 +72,14 @@ impl Plain {
         Ok(serve(&self.attempt(LIFE * 2), cluster, request, None)?)
     }
 
+    /// Succeeds once the broker has producer ids to give out, and coordinates groups. It prepares for both only when it is first asked.
+    pub(crate) fn warm_up(&self, limit: Duration) -> Result<(), Unanswered> {
+        let mut broker = Broker::connect(&self.attempt(limit), "")?;
+        let coordinator = broker.coordinator("kbo");
+        broker.issue_up_to(0).and(coordinator)?;
+        Ok(broker.committed("kbo", None).map(drop)?)
+    }
+
     /// Changes one setting of a topic.
     pub(crate) fn set(&mut self, topic: &str, key: &str, value: &str) -> Result<(), Unanswered> {
         let change = [(topic, [(key.to_owned(), Some(value.to_owned()))].into())];

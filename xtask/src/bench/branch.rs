@@ -46,7 +46,8 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
                 .beside("a tenth of the size", further[0])
                 .judged(further[1] / further[0], Wanted::AtMost(1.2)),
         );
-        bench.ageing(table)
+        bench.ageing(table)?;
+        bench.unpacking(table, &site, gb, pairs)
     };
     measuring().and(bench.clear())
 }
@@ -85,13 +86,13 @@ impl Bench {
         Ok((begun.elapsed().as_secs_f64(), at("starting") - at("unpacking")))
     }
 
-    /// The median of so many branches, each after a pause.
+    /// The mean of so many branches, each after a pause. Spares that start together are ready together, which a median would hide.
     fn series(&self, count: usize, pause: Duration) -> Result<f64> {
         let times = (0..count).map(|_| {
             std::thread::sleep(pause);
             Ok(self.read()?.0)
         });
-        times.collect::<Result<_>>().map(median)
+        Ok(times.sum::<Result<f64>>()? / count as f64)
     }
 
     /// Returns the time of a branch that comes right after the last.
@@ -105,7 +106,6 @@ impl Bench {
                 first - unpacking,
                 self.series(3, TEST)?,
                 self.series(9, Duration::ZERO)?,
-                unpacking,
             ]);
         }
         let of = |at: usize| median(rounds.iter().map(|round| round[at]).collect());
@@ -121,8 +121,28 @@ impl Bench {
                     .judged(of(at) / of(0), Wanted::AtMost(limit)),
             );
         }
-        table.add(Figure::new(format!("the unpacking, {size}"), of(4), "s"));
         Ok(of(3))
+    }
+
+    /// The node stays down, so this comes last.
+    fn unpacking(&self, table: &mut Table, site: &Site, gb: u64, pairs: usize) -> Result<()> {
+        self.kbo.run(&["stop"])?;
+        let mut times = vec![];
+        for _ in 0..pairs {
+            self.clear()?;
+            site.lab.brokers().try_for_each(|node| site.lab.wipe_data(&node.name))?;
+            site.settle()?;
+            let restore = self.kbo.seconds(&["restore", "latest", "--yes"])?;
+            times.push([self.read()?.1, restore]);
+        }
+        let ratio = median(times.iter().map(|[ours, theirs]| ours / theirs).collect());
+        let figure = Figure::in_turns(
+            format!("the unpacking, {gb} GB"),
+            "a restore onto the empty node",
+            &times,
+        );
+        table.add(figure.judged(ratio, Wanted::AtMost(1.2)));
+        Ok(())
     }
 
     /// The MiB that a script in the branches' container prints in KiB, as the first words of its lines.

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::usage::{Meter, Usage};
-use crate::lab::Lab;
+use crate::lab::{Lab, Single};
 
 /// kbo, with its peak memory over all runs.
 pub(super) struct Kbo {
@@ -26,9 +26,29 @@ pub(super) struct Kbo {
 impl Kbo {
     /// Uses a release build, or the program that KBO_UNDER_TEST names, on a cluster of the lab.
     pub(super) fn release(lab: &Lab) -> Result<Self> {
+        Self::configured(lab.config_path())
+    }
+
+    /// The same on a single node, with what `kbo init` writes.
+    pub(super) fn of_container(node: &Single) -> Result<Self> {
+        let folder = node.dir()?;
+        fs::create_dir_all(&folder)?;
+        let kbo = Self::configured(folder.join("kbo.toml"))?;
+        let mut init = Command::new(&kbo.program);
+        init.args(["init", "--container", &node.name, "--name", &node.name]);
+        crate::dist::output(
+            init.arg("--cold")
+                .arg(folder.join("store"))
+                .arg("--out")
+                .arg(&kbo.config),
+        )?;
+        Ok(kbo)
+    }
+
+    fn configured(config: PathBuf) -> Result<Self> {
         Ok(Self {
             program: std::path::absolute(crate::test::kbo_for_benchmarks()?)?,
-            config: lab.config_path(),
+            config,
             centre_kib: Cell::new(0),
             agent_kib: Cell::new(0),
         })

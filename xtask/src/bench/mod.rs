@@ -14,11 +14,13 @@ mod instant;
 mod kbo;
 mod load;
 mod memory;
+mod partitions;
 mod proof;
 mod records;
 mod repository;
 mod restores;
 mod ssh;
+mod suite;
 mod table;
 mod usage;
 mod windows;
@@ -98,6 +100,23 @@ enum Only {
     Bucket(repository::BucketArgs),
     /// Back up and restore brokers with very many files and partitions, and write the table into xtask/src/bench/results.md
     Load(load::Args),
+    /// Measure `kbo branch` with 200 and 2,000 partitions, beside a restart
+    Partitions(Rounds),
+    /// Measure a suite of pytest with a branch for each test, beside Testcontainers
+    Suite {
+        #[command(flatten)]
+        rounds: Rounds,
+        /// Tests in the suite
+        #[arg(long, default_value_t = 40)]
+        tests: u32,
+    },
+}
+
+#[derive(clap::Args)]
+struct Rounds {
+    /// Pairs of runs; the median counts
+    #[arg(long, default_value = "3")]
+    pairs: std::num::NonZeroUsize,
 }
 
 /// Runs the benchmarks and prints their tables. Also writes them into xtask/src/bench/results.md, and as JSON to `target/bench/`.
@@ -111,6 +130,14 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         Some(Only::Repository(args)) => return repository::run(args),
         Some(Only::Bucket(args)) => return repository::bucket(args),
         Some(Only::Load(args)) => return load::run(args),
+        Some(Only::Partitions(rounds)) => {
+            return on_engine("bench partitions", |table| {
+                partitions::measure(table, rounds.pairs.get())
+            });
+        }
+        Some(Only::Suite { rounds, tests }) => {
+            return on_engine("bench suite", |table| suite::measure(table, *tests, rounds.pairs.get()));
+        }
         None => {}
     }
     let (first_gb, last_gb) = args.gb.first().zip(args.gb.last()).context("--gb needs a number")?;
@@ -150,6 +177,11 @@ fn record(task: &str, measure: impl FnOnce(&mut Table) -> Result<()>) -> Result<
     measure(&mut table)?;
     crate::print(&format!("{table}\nwritten to {}", table.write(task)?.display()));
     crate::reliability::record_figures(task, &table.to_string())
+}
+
+/// The same for a benchmark that starts its containers itself.
+fn on_engine(task: &str, measure: impl FnOnce(&mut Table) -> Result<()>) -> Result<ExitCode> {
+    crate::lab::with_engine(|| record(task, measure)).map(|()| ExitCode::SUCCESS)
 }
 
 fn cluster(args: &Args, table: &mut Table) -> Result<()> {

@@ -116,32 +116,29 @@ fn emptied(folder: PathBuf) -> Result<PathBuf> {
 }
 
 /// Builds the program of each platform into `programs/PLATFORM/kbo`, with the checksums by which they know each other.
-fn programs(folder: &Path, purpose: For) -> Result<PathBuf> {
+fn programs(folder: &Path) -> Result<PathBuf> {
     let (programs, mut files) = (emptied(folder.join("programs"))?, vec![]);
-    for target in TARGETS
-        .iter()
-        .filter(|target| purpose == For::HandingOut || target.is_here())
-    {
+    for target in &TARGETS {
         if let Some(why) = target.lacks()? {
             say(&format!("dist: skipping {}: {why}", target.machine()));
             continue;
         }
         let file = emptied(programs.join(target.platform()))?.join("kbo");
-        if purpose == For::HandingOut {
-            say(&format!("dist: building kbo for {}", target.machine()));
-            fs::copy(target.build(epoch()?)?, &file)?;
-        } else {
-            output(Command::new("strip").arg("-o").arg(&file).arg(test::kbo_program()?))?;
-        }
+        say(&format!("dist: building kbo for {}", target.machine()));
+        fs::copy(target.build(epoch()?)?, &file)?;
         files.push(file);
     }
     tree::sums(&programs, files.iter())?;
     Ok(programs)
 }
 
-/// The same with only the program that the other tests run.
-pub(crate) fn programs_of_the_tests(folder: &Path) -> Result<PathBuf> {
-    programs(folder, For::Trying)
+/// The same with only a program for this machine that is built already.
+pub(crate) fn programs_with(program: &Path, folder: &Path) -> Result<PathBuf> {
+    let programs = emptied(folder.join("programs"))?;
+    let file = emptied(programs.join(format!("linux-{}", std::env::consts::ARCH)))?.join("kbo");
+    output(Command::new("strip").arg("-o").arg(&file).arg(program))?;
+    tree::sums(&programs, [file].iter())?;
+    Ok(programs)
 }
 
 /// A script of `packaging`, which works in the folder `stage`.
@@ -157,7 +154,10 @@ fn script(path: &str, stage: &Path) -> Result<Command> {
 fn make(purpose: For) -> Result<Made> {
     lab::install(PROGRAMS)?;
     let folder = crate::target_dir()?.join("dist");
-    let programs = programs(&folder, purpose)?;
+    let programs = match purpose {
+        For::HandingOut => programs(&folder)?,
+        For::Trying => programs_with(&test::kbo_program()?, &folder)?,
+    };
     let (mut here, mut packages) = (None, vec![]);
     for target in TARGETS
         .iter()
@@ -284,7 +284,7 @@ fn epoch() -> Result<u64> {
 }
 
 /// Runs a tool and returns its output. If it fails, its messages become the error.
-fn output(command: &mut Command) -> Result<String> {
+pub(crate) fn output(command: &mut Command) -> Result<String> {
     let shown = format!("{command:?}");
     let output = command.output().with_context(|| format!("cannot run {shown}"))?;
     if !output.status.success() {

@@ -8,7 +8,8 @@ use super::paths;
 use super::shell::Cmd;
 
 /// Modules, each with the package that has it.
-const PACKAGES: [(&str, &str); 3] = [
+const PACKAGES: [(&str, &str); 4] = [
+    ("pytest", "pytest==8.4.2"),
     ("confluent_kafka", "confluent-kafka==2.16.1"),
     ("testcontainers", "testcontainers==4.15.0"),
     // Its module for Kafka imports this without asking for it.

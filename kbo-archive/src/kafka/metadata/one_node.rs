@@ -112,6 +112,10 @@ impl OneNode {
         self.topics.values().map(|(_, epochs)| epochs.len()).sum()
     }
 
+    pub fn has_topic(&self, name: &str) -> bool {
+        self.topics.contains_key(name)
+    }
+
     /// Keeps only some of the settings that were made for all brokers while the cluster ran. They win over the node's properties.
     pub fn retain_defaults(&mut self, keeps: impl Fn(&str) -> bool) {
         self.carried.retain(|(key, _)| key.as_deref().is_none_or(&keeps));

@@ -1,6 +1,7 @@
 //! What goes to a bucket and comes from it: how much, and how often.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kbo_core::ports::store::BackupStore;
 use kbo_repository::Kind;
@@ -32,6 +33,38 @@ async fn a_restore_downloads_what_replicas_share_once_and_a_verification_believe
     backend.write(Kind::Pack, &largest.name, &changed).unwrap();
     assert!(!is_whole(&store, &id(1)).await);
     assert!(!is_restored(&scene.store_of(dev(), backend), &id(1)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_share_their_downloads_although_one_node_is_slower() {
+    let Some(server) = Server::start() else { return };
+    let scene = Scene::of(50_000);
+    let backend = bucket(&server, server.endpoint());
+    let store = stored(&scene, Arc::clone(&backend));
+    backup(&store, &scene, &dev(), 1).await.unwrap();
+    let mut sources = vec![];
+    let before = backend.requests().unwrap();
+    for archive in store.manifest(&id(1)).await.unwrap().archives {
+        sources.push((archive.size, store.open_for_node(&id(1), &archive.name).await.unwrap()));
+    }
+    sources.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
+    let mut nodes = tokio::task::JoinSet::new();
+    for (number, (_, mut source)) in sources.into_iter().enumerate() {
+        nodes.spawn(async move {
+            while let Some(piece) = source.next().await.unwrap() {
+                // Its line carries 20 MB in a second.
+                if number == 0 {
+                    tokio::time::sleep(Duration::from_nanos(50 * piece.len() as u64)).await;
+                }
+            }
+        });
+    }
+    nodes.join_all().await;
+    let downloaded = backend.requests().unwrap().downloaded - before.downloaded;
+    assert!(
+        downloaded < before.uploaded * 12 / 10,
+        "{downloaded} bytes after {before}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

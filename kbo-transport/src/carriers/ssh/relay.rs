@@ -110,7 +110,9 @@ pub async fn serve(socket: &Path) -> io::Result<()> {
     let ((mut from, mut to), mut output) = (connected.map_err(about)?.into_split(), tokio::io::stdout());
     output.write_all(BEGINNING.as_bytes()).await?;
     output.flush().await?;
+    // Each read of standard input is a trip to another thread, and a backup may pass here.
+    let mut input = BufReader::with_capacity(1 << 20, tokio::io::stdin());
     // Dropping that half tells the engine of the end.
-    tokio::spawn(async move { tokio::io::copy(&mut tokio::io::stdin(), &mut to).await });
+    tokio::spawn(async move { tokio::io::copy_buf(&mut input, &mut to).await });
     tokio::io::copy(&mut from, &mut output).await.map(drop)
 }

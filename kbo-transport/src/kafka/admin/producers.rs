@@ -96,7 +96,7 @@ impl Broker {
     }
 
     /// Requests ids from the broker, as producers do, until it issues `floor` or a higher one. Returns the first.
-    pub(super) fn issue_up_to(&mut self, floor: i64) -> Result<i64, ClientError> {
+    pub(in crate::kafka) fn issue_up_to(&mut self, floor: i64) -> Result<i64, ClientError> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX);

@@ -93,8 +93,9 @@ fn until_a_port_returns(kbo: &Kbo, records: &str) -> Result<()> {
                 earlier >= FORWARDED,
                 "branch {number} has the port of branch {earlier}, whose client still connects"
             );
+            // Up to four spares start at once, and any may be ready first.
             ensure!(
-                number % FORWARDED == 0,
+                (number + 4) % FORWARDED <= 4,
                 "branch {number} has a used port, although there are new ones"
             );
             return Ok(());

@@ -41,7 +41,7 @@ fn installed(scene: &Scene) -> Result<Project<'_>> {
     for name in FILES {
         fs::write(project.folder.join(name), manual::file(PAGE, name)?)?;
     }
-    let programs = dist::programs_of_the_tests(&scene.dir)?;
+    let programs = dist::programs_with(&crate::test::kbo_program()?, &scene.dir)?;
     let (programs, folder) = (&programs, &project.folder);
     // Each build waits for its downloads for much of its time.
     std::thread::scope(|scope| {
