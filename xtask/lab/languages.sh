@@ -22,7 +22,8 @@ java:layer)
   sh -e install-java.sh
   mkdir layer
   cp seed.tar "$lab/junit/pom.xml" "$sources"/src/test/java/* layer
-  maven --file layer test ;;
+  # Nobody can write there.
+  XDG_CACHE_HOME=/proc/none maven --file layer test ;;
 node:layer)
   echo '{}' >package.json
   sh -e install-node.sh

@@ -38,6 +38,8 @@ class ProgramHook(BuildHookInterface[Any]):
     def compile(self) -> Path:
         if platform.system() == "Windows":
             raise SystemExit("kbo does not run on Windows itself; install it in WSL")
+        if platform.system() == "Darwin":
+            raise SystemExit("a wheel for macOS has to bring the programs for Linux; see docs/install.md#macos")
         if not shutil.which("cargo"):
             raise SystemExit("building kbo from a clone needs Rust; install it with rustup, or install a built wheel")
         root = Path(self.root, "target", "wheel")

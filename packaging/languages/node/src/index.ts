@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 /** kbo removes the branch when this command ends, which it does with its input, and so with this process. */
-const HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?}"; read -r _ || true';
+const HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?TMPDIR is not writable}"; read -r _ || true';
 
 /** A running Kafka that nobody else uses. */
 export interface Branch extends AsyncDisposable {

@@ -15,7 +15,7 @@ from weakref import WeakSet
 __all__ = ["Branch", "KboError", "branch", "program"]
 
 # kbo removes the branch when this command ends, which it does with its input, and so with this process.
-_HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?}"; read -r _ || true'
+_HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?TMPDIR is not writable}"; read -r _ || true'
 _inputs: WeakSet[IO[bytes]] = WeakSet()
 
 
@@ -66,6 +66,8 @@ def branch(
 
     `options` are those of `kbo branch`. kbo looks for the file, a kbo.toml or a Compose project in `cwd`.
     """
+    if cwd is not None and not os.path.isdir(cwd):
+        raise KboError(f"cannot run kbo in {os.fspath(cwd)}: there is no such folder")
     if seed is None:
         seed = "--empty"
     elif not isinstance(seed, str):
@@ -88,7 +90,8 @@ def branch(
         if state_dir:
             messages.seek(0)
             sys.stderr.write(messages.read())
-            messages.truncate(0)
+            messages.seek(0)
+            messages.truncate()
             yield Branch(address, Path(state_dir))
         process.stdin.close()
         process.wait()

@@ -40,3 +40,12 @@ def test_an_error_has_the_message_and_the_hint():
     with expected as raised, kbo.branch("seed.tar", options=["--hostname", "a b"]):
         pass
     assert raised.value.exit_code == 2
+
+
+def test_a_late_warning_follows_an_early_one(capsys):
+    with kbo.branch("seed.tar", options=["--publish"]) as kafka:
+        assert "without a password" in capsys.readouterr().err
+        subprocess.run([kbo.program(), "branches", "remove", kafka.bootstrap_servers], check=True)
+    late = capsys.readouterr().err
+    assert "removed while it was in use" in late
+    assert "\0" not in late

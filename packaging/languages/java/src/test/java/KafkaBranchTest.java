@@ -53,6 +53,13 @@ class KafkaBranchTest {
         assertEquals(2, error.exitCode());
     }
 
+    @Test
+    void aStartCanBeInterrupted() {
+        Thread.currentThread().interrupt();
+        KboException error = assertThrows(KboException.class, KafkaBranch.empty()::bootstrapServers);
+        assertTrue(Thread.interrupted() && error.getMessage().contains("was interrupted"), error.getMessage());
+    }
+
     @AfterAll
     static void onlyTheBranchOfTheClassIsLeft() throws IOException {
         topics(SHARED);

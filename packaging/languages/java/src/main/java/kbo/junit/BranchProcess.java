@@ -15,7 +15,7 @@ import java.util.List;
 final class BranchProcess {
     /** kbo removes the branch when this command ends, which it does with its input, and so with this JVM. */
     private static final String HOLD =
-        "printf '%s\\n' \"$KAFKA_BOOTSTRAP_SERVERS\" \"${KBO_STATE_DIR:?}\"; read -r _ || true";
+        "printf '%s\\n' \"$KAFKA_BOOTSTRAP_SERVERS\" \"${KBO_STATE_DIR:?TMPDIR is not writable}\"; read -r _ || true";
 
     final String address;
     final Path stateDir;
@@ -34,6 +34,7 @@ final class BranchProcess {
             Files.delete(log);
         }
         var output = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8));
+        awaitOutput(output);
         address = output.readLine();
         String state = output.readLine();
         if (state == null) {
@@ -42,6 +43,20 @@ final class BranchProcess {
         }
         stateDir = Path.of(state);
         System.err.print(newMessages());
+    }
+
+    /** A read cannot be interrupted, and a test's timeout should not have to wait for Kafka's start. */
+    private void awaitOutput(BufferedReader output) throws IOException {
+        try {
+            while (!output.ready() && process.isAlive()) {
+                Thread.sleep(5);
+            }
+        } catch (InterruptedException interruption) {
+            process.destroy();
+            messages.close();
+            Thread.currentThread().interrupt();
+            throw new KboException("the start of the branch was interrupted", -1);
+        }
     }
 
     void end() throws IOException {

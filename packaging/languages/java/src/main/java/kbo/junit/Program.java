@@ -49,13 +49,11 @@ final class Program {
     private static Path cache() throws IOException {
         Path named = Path.of(System.getenv().getOrDefault("XDG_CACHE_HOME", ""));
         Path home = Path.of(System.getProperty("user.home"));
-        if (named.isAbsolute()) {
-            return named.resolve("kbo/programs");
+        Path cache = (named.isAbsolute() ? named : home.resolve(".cache")).resolve("kbo/programs");
+        if (cache.isAbsolute() && (cache.toFile().mkdirs() || Files.isWritable(cache))) {
+            return cache;
         }
-        if (Files.isWritable(home)) {
-            return home.resolve(".cache/kbo/programs");
-        }
-        // The user of a CI container often has no home.
+        // The user of a CI container often has no home, or may not write to it.
         Path temporary = Files.createTempDirectory("kbo");
         Runtime.getRuntime().addShutdownHook(new Thread(() -> remove(temporary)));
         return temporary;
