@@ -53,6 +53,7 @@ fn main() {
         Some("freeze-agent") => serve_switch().unwrap(),
         Some("job-agent") => runtime.block_on(kbo_transport::agent::keep_job()).unwrap(),
         Some("pods") => runtime.block_on(carriers::a_pod_conforms(&arguments[1])),
+        Some("foreign-pod") => runtime.block_on(pod::gets_the_program_of_its_architecture(&arguments[1])),
         Some("sleep") => runtime.block_on(sleep_until_told()),
         // Arguments of a test harness: `--list`, or a filter, which matches nothing here.
         Some("--list") => {}

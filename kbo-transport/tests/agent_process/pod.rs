@@ -1,7 +1,7 @@
 //! A stand-in for a broker in a StatefulSet. The lab's Kubernetes starts this test with `pods IMAGE`, and gives it its kubectl.
 
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,29 @@ fn kubectl(line: &str, input: &str) -> String {
 
 pub(crate) fn grant() {
     kubectl("apply -f -", &role(&namespace(), true));
+}
+
+pub(crate) async fn gets_the_program_of_its_architecture(image: &str) {
+    grant();
+    let (dir, mut packing) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+    packing.args(["-ec", include_str!("../package.sh"), "sh"]);
+    assert!(
+        packing
+            .arg(dir.path())
+            .arg(std::env::current_exe().unwrap())
+            .status()
+            .unwrap()
+            .success()
+    );
+    for folder in ["config", "data"] {
+        std::fs::create_dir(dir.path().join(folder)).unwrap();
+    }
+    let set = Set::run(image, dir.path(), "while sleep 1; do :; done");
+    let transport = || set.transport_with(Some(dir.path().join("bin/kbo")));
+    assert_eq!(transport().state().await.unwrap(), ContainerState::Running);
+    std::fs::remove_dir_all(dir.path().join("libexec")).unwrap();
+    let refusal = transport().state().await.unwrap_err();
+    assert!(refusal.message.contains("has brought no other program"), "{refusal}");
 }
 
 /// A StatefulSet of one pod, which has a directory of this machine at the same path.
@@ -98,6 +121,10 @@ impl Set {
     }
 
     pub(crate) fn transport(&self) -> Arc<dyn NodeTransport> {
+        self.transport_with(None)
+    }
+
+    fn transport_with(&self, program: Option<PathBuf>) -> Arc<dyn NodeTransport> {
         let node = Node {
             name: "b1".parse().unwrap(),
             role: Role::Broker,
@@ -109,7 +136,7 @@ impl Set {
             node_id: None,
             unit: None,
         };
-        let carrier = PodCarrier::new(Arc::new(Kubectl::new(namespace())), node.clone(), None, None);
+        let carrier = PodCarrier::new(Arc::new(Kubectl::new(namespace())), node.clone(), None, program);
         Arc::new(Patient(RemoteNode::new(NodeSpec::of(&node), carrier)))
     }
 }

@@ -95,13 +95,18 @@ pub(super) const CASES: &[Case] = &[
     )
     .step_of(Chart::STRIMZI.name)
     .long(),
-    Case::new("a_pod_passes_the_suites_of_all_ports", conforms)
+    Case::new("a_pod_gets_the_program_of_its_architecture", |site| {
+        stand_in(site, "foreign-pod")
+    })
+    .step_of(Chart::STRIMZI.name)
+    .long(),
+    Case::new("a_pod_passes_the_suites_of_all_ports", |site| stand_in(site, "pods"))
         .step_of(Chart::STRIMZI.name)
         .long(),
 ];
 
 /// It has pods of its own, and takes only the image from the chart.
-fn conforms(site: &mut Site) -> Result<()> {
+fn stand_in(site: &mut Site, test: &str) -> Result<()> {
     let mut built = crate::test::artefacts()?
         .iter()
         .filter(|one| one["target"]["name"] == "agent_process");
@@ -109,7 +114,7 @@ fn conforms(site: &mut Site) -> Result<()> {
         .find_map(|one| one["executable"].as_str())
         .context("agent_process is not built")?;
     let image = "$(kubectl get pods -o 'jsonpath={.items[0].spec.containers[0].image}')";
-    site.admin(&format!("timeout 40m '{program}' pods {image}")).map(drop)
+    site.admin(&format!("timeout 40m '{program}' {test} {image}")).map(drop)
 }
 
 fn backed_up_and_reset(site: &mut Site) -> Result<()> {

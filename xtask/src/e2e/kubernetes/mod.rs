@@ -36,7 +36,7 @@ pub(crate) fn listed(choice: &Choice) -> Vec<(&'static str, Vec<&'static str>)> 
 }
 
 /// The beginnings of the names of all long cases. Those with the same one share a Kubernetes.
-pub(crate) const LONG: [&str; 9] = [
+pub(crate) const LONG: [&str; 10] = [
     "a_lone_pod_",
     "split_pods_",
     "plain_pods_",
@@ -45,6 +45,7 @@ pub(crate) const LONG: [&str; 9] = [
     "pods_are_released_",
     "pods_survive_",
     "a_cronjob_",
+    "a_pod_gets_",
     "a_pod_passes_",
 ];
 
