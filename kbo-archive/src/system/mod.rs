@@ -1,7 +1,7 @@
 //! What kbo needs of its system, on Linux and on macOS. The central machine may be either, and nodes are Linux. What its other modules
 //! read in `/proc` is about containers and hung disks, and they do without.
 //!
-//! Where Linux has a better way through `/proc`, the choice is made at run time. So a Linux without `/proc` takes the ways of a Mac, and
+//! Where Linux has a better way through `/proc`, the choice is made at run time. So a Linux without `/proc` takes most ways of a Mac, and
 //! the tests can run them.
 
 mod files;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{TARGETS, Target, emptied, epoch, languages, sign, tree};
+use super::{EPOCH, TARGETS, Target, emptied, epoch, languages, sign, tree};
 
 const APPLE_SILICON: Target = Target {
     triple: "aarch64-apple-darwin",
@@ -21,6 +21,11 @@ pub(super) fn packages(of_linux: &Path) -> Result<()> {
     );
     // They are read first, since they may lie in the folder that is emptied.
     let read = |file: &Path| fs::read(file).with_context(|| format!("cannot read {}", file.display()));
+    ensure!(
+        read(&of_linux.join(EPOCH))? == epoch()?.to_string().as_bytes(),
+        "{} is built from another commit; check out that one",
+        of_linux.display()
+    );
     let mut contents = vec![];
     for platform in TARGETS.iter().map(Target::platform) {
         contents.push((read(&of_linux.join(&platform).join("kbo"))?, platform));

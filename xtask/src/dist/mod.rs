@@ -27,6 +27,9 @@ pub struct Args {
     programs: Option<PathBuf>,
 }
 
+/// The file beside the programs that has the time of their commit.
+const EPOCH: &str = "EPOCH";
+
 /// Programs needed for packaging, besides those that every build needs.
 const PROGRAMS: &[(&str, &str)] = &[
     ("tar", "tar"),
@@ -129,6 +132,7 @@ fn programs(folder: &Path) -> Result<PathBuf> {
         files.push(file);
     }
     tree::sums(&programs, files.iter())?;
+    fs::write(programs.join(EPOCH), epoch()?.to_string())?;
     Ok(programs)
 }
 
