@@ -139,7 +139,8 @@ impl Lab {
         std::fs::write(lab.data().join("t-0/partition.metadata"), "version: 0\ntopic_id: x\n").unwrap();
         std::fs::write(
             lab.config().join("server.properties"),
-            "process.roles=broker\nnode.id=4\n",
+            // With the default port, the node would be ready if this machine has a Kafka.
+            "process.roles=broker\nnode.id=4\nlisteners=PLAINTEXT://127.0.0.1:1\n",
         )
         .unwrap();
         lab
