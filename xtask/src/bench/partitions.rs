@@ -11,8 +11,9 @@ use super::table::{Figure, Table, Wanted};
 use crate::dist::output;
 use crate::lab::{self, Single};
 
-/// A new group reads one record.
-const READ: &str = "timeout 120 kcat -b $KAFKA_BOOTSTRAP_SERVERS -G group$$ -o beginning -q -c 1 -f %S topic0";
+/// The group of the backup reads its next record. For a new group, kcat itself would wait 0.1 or 0.5 s.
+const READ: &str =
+    "timeout 120 kcat -b $KAFKA_BOOTSTRAP_SERVERS -G readers -X auto.offset.reset=earliest -q -c 1 -f %S topic0";
 
 struct Seed {
     /// Each has three partitions, and Kafka has 50 for offsets.
