@@ -1,7 +1,7 @@
 //! Keeps the readers of replicas so close together that one download serves them all.
 //!
-//! A reader *follows* another if that one has lately read the chunk at which it is. Whoever comes to a chunk first follows nobody, and
-//! waits for its own followers. So no two wait for each other. A restore takes as long as its slowest node in any case.
+//! A reader *follows* another if that one has lately read the chunk at which it is. Whoever comes to a chunk first waits for its
+//! followers, and follows nobody meanwhile. So no two wait for each other. A restore takes as long as its slowest node in any case.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -11,6 +11,8 @@ use kbo_core::manifest::Sha256;
 
 /// Chunks that are remembered of each reader. Whoever is further behind downloads for itself.
 const TRAIL: usize = 512;
+/// Chunks of its own during which a reader still follows: the segments of replicas end at different batches.
+const DETOUR: usize = 4;
 /// Smaller chunks are files that many partitions have alike, so they do not show where a reader is.
 const SMALL: usize = 16 << 10;
 
@@ -32,6 +34,8 @@ struct State {
 #[derive(Default)]
 struct Progress {
     bytes: u64,
+    /// The number of chunks in a row to which it has come first.
+    detour: usize,
     /// Its last chunks, each with `bytes` after it.
     trail: VecDeque<(Sha256, u64)>,
     /// The readers that it follows, each with the place in their bytes at which it is, and since when.
@@ -82,7 +86,11 @@ impl Member<'_> {
         }));
         let own = state.readers.entry(self.number).or_default();
         let (is_first, place) = (leaders.is_empty(), own.bytes);
-        (own.leaders, own.bytes) = (leaders, place + length as u64);
+        own.bytes += length as u64;
+        own.detour = if is_first { own.detour + 1 } else { 0 };
+        if !is_first || own.detour > DETOUR {
+            own.leaders = leaders;
+        }
         if own.trail.len() == TRAIL {
             own.trail.pop_front();
         }
@@ -93,6 +101,7 @@ impl Member<'_> {
             && let Some(time) = self.delay(&state, place)
             && let Some(left) = self.convoy.patience.checked_sub(begun.elapsed())
         {
+            state.readers.entry(self.number).or_default().leaders.clear();
             let woken = self.convoy.changed.wait_timeout(state, time.min(left));
             (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         }
@@ -153,7 +162,10 @@ mod tests {
 
     #[test]
     fn nobody_waits_for_a_reader_that_stands_still_or_has_turned_off() {
-        for (patience, chunks) in [(Duration::from_millis(1), &[0][..]), (FOREVER, &[0, 255])] {
+        for (patience, chunks) in [
+            (Duration::from_millis(1), &[0][..]),
+            (FOREVER, &[0, 251, 252, 253, 254, 255]),
+        ] {
             let convoy = Convoy::new(SMALL, patience);
             let [first, second] = [convoy.join(), convoy.join()];
             read(&first, 0..9);

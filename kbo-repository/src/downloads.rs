@@ -22,8 +22,8 @@ use crate::repository::Repository;
 const KEPT: (usize, usize) = (24 << 20, 1024);
 /// Of that, the bytes that are downloaded ahead, for all readers together.
 const AHEAD: usize = 16 << 20;
-/// Bytes by which a reader may be ahead of its replicas. With a usual chunk and [`AHEAD`], that is what is kept.
-const LEAD: usize = 6 << 20;
+/// Bytes by which a reader may be ahead of its replicas. Ranges are forgotten as a whole, so this is far less than what is kept.
+const LEAD: usize = 1 << 20;
 /// How long it waits for them at each chunk. That is less than any `limits.store_timeout_seconds`.
 const WAIT: Duration = Duration::from_millis(800);
 /// A node that takes longer for a chunk is busy with something else.
@@ -98,6 +98,10 @@ impl State {
         let awaited = self.ranges.iter().filter(|range| is_awaited(range));
         let mut bytes: usize = awaited.map(|range| range.length).sum();
         let mut fits = |chunk: &(Sha256, Blob)| {
+            let mut awaited = self.ranges.iter().filter(|range| is_awaited(range));
+            if awaited.any(|range| range.place(chunk.0, &chunk.1).is_some()) {
+                return true;
+            }
             bytes += chunk.1.length as usize;
             bytes <= if self.find(chunk).is_some() { KEPT.0 } else { AHEAD }
         };

@@ -44,12 +44,14 @@ async fn replicas_share_their_downloads_although_one_node_is_slower() {
     backup(&store, &scene, &dev(), 1).await.unwrap();
     let mut sources = vec![];
     let before = backend.requests().unwrap();
-    for archive in store.manifest(&id(1)).await.unwrap().archives {
-        sources.push((archive.size, store.open_for_node(&id(1), &archive.name).await.unwrap()));
+    let archives = store.manifest(&id(1)).await.unwrap().archives;
+    // The other one has its records twice.
+    let archive = archives.iter().min_by_key(|archive| archive.size).unwrap();
+    for _ in 0..3 {
+        sources.push(store.open_for_node(&id(1), &archive.name).await.unwrap());
     }
-    sources.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
     let mut nodes = tokio::task::JoinSet::new();
-    for (number, (_, mut source)) in sources.into_iter().enumerate() {
+    for (number, mut source) in sources.into_iter().enumerate() {
         nodes.spawn(async move {
             while let Some(piece) = source.next().await.unwrap() {
                 // Its line carries 20 MB in a second.
