@@ -179,7 +179,7 @@ impl<'a> Session<'a> {
     fn seal(&mut self, manifest: &Manifest, blueprint: Blueprint) -> Result<(), NodeError> {
         let (folder, mut template) = self.draft.take().ok_or_else(|| failed("no template is being made"))?;
         let Blueprint {
-            metadata,
+            mut metadata,
             unfinished,
             expectation,
             mut warnings,
@@ -187,6 +187,9 @@ impl<'a> Session<'a> {
         } = blueprint;
         for (partition, keys) in &unfinished {
             template.delete_keys(partition, keys, &metadata)?;
+        }
+        for (topic, _) in settings::OF_COORDINATORS {
+            template.merge(topic, &mut metadata)?;
         }
         // The configuration has keys and passwords, so it goes as soon as it is read.
         let nodes = Scratch(folder.0.join("nodes"));

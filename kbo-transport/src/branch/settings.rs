@@ -25,6 +25,13 @@ const SMALL: &str = "num.network.threads=1 num.io.threads=2 background.threads=2
     share.coordinator.load.buffer.size=262144 metric.reporters= auto.include.jmx.reporter=false controller.quorum.append.linger.ms=0 \
     controlled.shutdown.enable=false metadata.max.idle.interval.ms=0 internal.metadata.max.batch.size.in.bytes=2097152";
 
+/// The topics of Kafka's coordinators, each with the setting for its number of partitions. One node starts sooner with a single one.
+pub(super) const OF_COORDINATORS: [(&str, &str); 3] = [
+    (kbo_core::topics::COMMITS, "offsets.topic.num.partitions"),
+    ("__transaction_state", "transaction.state.log.num.partitions"),
+    ("__share_group_state", "share.coordinator.state.topic.num.partitions"),
+];
+
 /// The start scripts that take Kafka's settings from variables, each with the prefix of those.
 const SCRIPTS: [(&str, &str); 3] = [
     ("/etc/kafka/docker/run", "KAFKA_"),
@@ -57,6 +64,9 @@ impl Settings {
             .metadata
             .retain_defaults(|key| is_of_kafka(key) && !is_left_out(key));
         fitted.set(ONE_NODE);
+        for (topic, key) in OF_COORDINATORS {
+            fitted.set(&format!("{key}={}", self.metadata.partitions_of(topic).max(1)));
+        }
         let fixed = NO_EXPIRY.iter().filter(|_| !lets_expire).chain(&NO_QUOTAS);
         fixed.for_each(|(key, value)| fitted.set(&format!("{key}={value}")));
         if self.has_authorizer || self.metadata.has_acls {
@@ -84,11 +94,10 @@ impl Settings {
         fitted
     }
 
-    /// Completes those of a capture, which has neither a broker's settings nor features. Few partitions let groups and transactions begin soon.
+    /// Completes those of a capture, which has neither a broker's settings nor features.
     pub(super) fn of_capture(&mut self, version: Option<&str>) {
         self.metadata
             .format_for(version.and_then(of_apache).unwrap_or_default());
-        self.set("offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 share.coordinator.state.topic.num.partitions=1");
     }
 
     /// Completes them for a branch, whose gates are at the `advertised` addresses and lead to the first listeners.
@@ -99,9 +108,6 @@ impl Settings {
         [first, second, own, controller]: [SocketAddr; 4],
     ) -> Self {
         self.set(SMALL);
-        if !self.metadata.has_topic(kbo_core::topics::COMMITS) {
-            self.set("offsets.topic.num.partitions=1");
-        }
         let (mut clients, mut told) = (String::new(), String::new());
         for (address, (name, listener)) in advertised.iter().zip([("PLAINTEXT", first), ("ALIAS", second)]) {
             clients += &format!("{name}://{listener},");

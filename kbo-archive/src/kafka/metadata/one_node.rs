@@ -112,8 +112,9 @@ impl OneNode {
         self.topics.values().map(|(_, epochs)| epochs.len()).sum()
     }
 
-    pub fn has_topic(&self, name: &str) -> bool {
-        self.topics.contains_key(name)
+    /// Those of one topic, which need not exist.
+    pub fn partitions_of(&self, topic: &str) -> usize {
+        self.topics.get(topic).map_or(0, |(_, epochs)| epochs.len())
     }
 
     /// Keeps only some of the settings that were made for all brokers while the cluster ran. They win over the node's properties.

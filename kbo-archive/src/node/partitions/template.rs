@@ -1,8 +1,12 @@
 //! A template: one replica of each partition of a backup, from which any number of log dirs are made for one node each.
 //!
 //! Kafka opens every segment for writing, so an overlay would copy them all. But it writes only to the last one of a partition, unless it
-//! recovers from a crash. So a log dir has hard links to the template's segments, an empty last segment of its own, copies of the small
+//! recovers from a crash. So a log dir has hard links to the template's segments, a last segment of its own, copies of the small
 //! files, and the mark of a clean stop.
+
+mod merge;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -19,8 +23,8 @@ use kbo_core::ports::topics::PartitionName;
 
 use super::exchange::CHECKPOINTS;
 use super::fit::Adjustment;
-use super::open;
 use super::unpack::pick;
+use super::{TOPIC_ID, open, segments};
 use crate::error::{At, Error};
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::encoding::batch;
@@ -30,6 +34,10 @@ use crate::kafka::rules::{CLEAN_SHUTDOWN, segment_file};
 
 /// The `directory.id` of every log dir.
 const DIRECTORY: Uuid = *b"kbo-branch-dir-1";
+/// Bytes of a last segment that is copied faster than Kafka loads an empty one behind it.
+const SMALL: u64 = 32 << 10;
+/// Kafka replaces these files by a rename, and never writes into them.
+const REPLACED: [&str; 2] = [TOPIC_ID, "leader-epoch-checkpoint"];
 
 /// The partitions in a folder.
 #[doc(hidden)]
@@ -43,6 +51,15 @@ pub struct Template {
 struct Replica {
     offsets: Range<i64>,
     files: BTreeMap<String, Stamp>,
+    /// The segment to which Kafka appends.
+    active: String,
+}
+
+impl Replica {
+    /// Whether log dirs have a link to one of its files, and no copy.
+    fn shares(&self, file: &str, size: u64) -> bool {
+        REPLACED.contains(&file) || size > 0 && is_segment(file) && file != self.active
+    }
 }
 
 /// The size of a file, and the time of its last change.
@@ -94,28 +111,39 @@ impl Template {
         let batches = (end..)
             .zip(keys)
             .flat_map(|(offset, key)| batch(offset, *epoch, 0, metadata.time, &[[Some(key), None]]));
-        write(&dir.join(format!("{end:020}.log")), Vec::from_iter(batches))?;
-        let indexing = Adjustment {
-            start,
-            resets_epochs: false,
-            is_clean: false,
-            commits: None,
-            cut: None,
-        };
-        self.close(name, indexing.apply(&dir)?)
+        write(&dir.join(segment(end)), Vec::from_iter(batches))?;
+        self.index(name, start, false)
     }
 
-    /// Gives a partition its empty last segment, and notes its files.
+    /// Builds the other files of a partition from its segments.
+    fn index(&mut self, name: &PartitionName, start: i64, resets_epochs: bool) -> Result<(), Error> {
+        let indexing = Adjustment {
+            start,
+            resets_epochs,
+            is_clean: false,
+            commits: Some(&[]),
+            cut: None,
+        };
+        self.close(name, indexing.apply(&self.dir(name))?)
+    }
+
+    /// Gives a partition an empty last segment unless it has a small one, and notes its files.
     fn close(&mut self, name: &PartitionName, offsets: Range<i64>) -> Result<(), Error> {
         let (dir, mut files) = (self.dir(name), BTreeMap::new());
-        for kind in ["log", "index", "timeindex"] {
-            write(&dir.join(format!("{:020}.{kind}", offsets.end)), [])?;
-        }
+        let active = match segments(&open(&dir)?)?.pop() {
+            Some(last) if (1..=SMALL).contains(&stamp(&dir.join(&last))?.0) => last,
+            _ => {
+                for kind in ["log", "index", "timeindex"] {
+                    write(&dir.join(segment(offsets.end)).with_extension(kind), [])?;
+                }
+                segment(offsets.end)
+            }
+        };
         for file in open(&dir)?.names()? {
             share(&dir.join(&file), 0o666)?;
             files.insert(file.clone(), stamp(&dir.join(file))?);
         }
-        self.partitions.insert(name.clone(), Replica { offsets, files });
+        self.partitions.insert(name.clone(), Replica { offsets, files, active });
         Ok(())
     }
 
@@ -131,7 +159,7 @@ impl Template {
     /// Passes on the records in the first `bytes` of a partition, as far as they can be read.
     pub fn read_head(&self, name: &PartitionName, mut bytes: u64, each: &mut dyn FnMut(&Record<'_>)) {
         let files = self.partitions.get(name).into_iter().flat_map(|replica| &replica.files);
-        for (file, _) in files.filter(|(file, (size, ..))| is_linked(file, *size)) {
+        for (file, _) in files.filter(|(file, (size, ..))| *size > 0 && is_segment(file)) {
             let mut head = vec![];
             let read =
                 fs::File::open(self.dir(name).join(file)).and_then(|file| file.take(bytes).read_to_end(&mut head));
@@ -144,17 +172,22 @@ impl Template {
 
     /// The bytes of all files, and of those of which each log dir has a copy.
     pub fn sizes(&self) -> (u64, u64) {
-        let files = self.partitions.values().flat_map(|replica| &replica.files);
-        files.fold((0, 0), |(all, copied), (file, (size, ..))| {
-            (all + size, copied + if is_linked(file, *size) { 0 } else { *size })
-        })
+        let (mut all, mut copied) = (0, 0);
+        for replica in self.partitions.values() {
+            for (file, (size, ..)) in &replica.files {
+                all += size;
+                copied += if replica.shares(file, *size) { 0 } else { *size };
+            }
+        }
+        (all, copied)
     }
 
-    /// Whether the segments that log dirs share are as they were unpacked, by their sizes and times.
+    /// Whether its segments, and all else that log dirs share, are as they were unpacked, by their sizes and times.
     pub fn is_unchanged(&self) -> bool {
         self.partitions.iter().all(|(name, replica)| {
-            let mut shared = replica.files.iter().filter(|(file, (size, ..))| is_linked(file, *size));
-            shared.all(|(file, then)| stamp(&self.dir(name).join(file)).is_ok_and(|now| now == *then))
+            let files = replica.files.iter();
+            let mut watched = files.filter(|(file, (size, ..))| is_segment(file) || replica.shares(file, *size));
+            watched.all(|(file, then)| stamp(&self.dir(name).join(file)).is_ok_and(|now| now == *then))
         })
     }
 
@@ -167,7 +200,7 @@ impl Template {
             create(&to)?;
             for (file, (size, ..)) in &replica.files {
                 let (from, to) = (from.join(file), to.join(file));
-                if is_linked(file, *size) {
+                if replica.shares(file, *size) {
                     fs::hard_link(from, &to).at("link", &to)?;
                 } else {
                     fs::copy(from, &to).at("write", &to)?;
@@ -194,8 +227,12 @@ impl Template {
     }
 }
 
-fn is_linked(file: &str, size: u64) -> bool {
-    size > 0 && matches!(segment_file(file), Some((_, "log")))
+fn segment(base: i64) -> String {
+    format!("{base:020}.log")
+}
+
+fn is_segment(file: &str) -> bool {
+    matches!(segment_file(file), Some((_, "log")))
 }
 
 fn stamp(path: &Path) -> Result<Stamp, Error> {
