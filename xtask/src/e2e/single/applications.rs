@@ -28,6 +28,7 @@ pub(super) const CASES: &[Case] = &[
     .long(),
     Case::new("applications_keep_renewed_offsets_as_long_as_they_use_them", renewed).long(),
     Case::new("applications_in_a_share_group_go_on_in_a_restored_topic", shared).long(),
+    Case::new("applications_go_on_in_a_branch", branched).long(),
 ];
 
 /// Sessions outlast [`LIMIT`], so an application that has to wait for one fails its case.
@@ -77,7 +78,10 @@ impl<'a> Applications<'a> {
     }
 
     fn client(&self, args: &[&str]) -> Result<String> {
-        let address = format!("localhost:{}", self.project.port);
+        self.client_at(&format!("localhost:{}", self.project.port), args)
+    }
+
+    fn client_at(&self, address: &str, args: &[&str]) -> Result<String> {
         let java = [
             "120",
             "java",
@@ -85,7 +89,7 @@ impl<'a> Applications<'a> {
             "-cp",
             &self.classes,
             "Applications",
-            &address,
+            address,
         ];
         self.project.run(Command::new("timeout").args(java).args(args))
     }
@@ -323,6 +327,38 @@ fn shared(scene: &mut Scene) -> Result<()> {
     )?;
     kbo.expect(0, &restore)?;
     works_on(40..100)
+}
+
+/// A branch merges the partitions of the coordinators. Names that differ by one in their last letter are in both of the two.
+fn branched(scene: &mut Scene) -> Result<()> {
+    let (counters, others) = (["count1", "count2"], ["work1", "work2"]);
+    let services = counters.map(|name| counter(name, "processing.guarantee=exactly_once_v2", ""));
+    let all = Applications::up(scene, LONG_SESSIONS, &services)?;
+    counters.iter().try_for_each(|name| all.counts(name, 10))?;
+    all.write("jobs", 4)?;
+    for name in others {
+        all.client(&["commit", name, "before"])?;
+        all.client(&["earliest", name])?;
+        all.client(&["work", name, "2"])?;
+    }
+    all.project.kbo.expect(0, INSTANT)?;
+    let address = crate::e2e::branch::start(&all.project.kbo, &[])?;
+    let kcat = |args: &[&str]| all.project.run(Command::new("kcat").args(["-b", &address]).args(args));
+    let topics = kcat(&["-L"])?;
+    for own in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
+        ensure!(topics.contains(&format!("{own:?} with 1 partitions")), "{topics}");
+    }
+    for (counter, name) in counters.into_iter().zip(others) {
+        all.client_at(&address, &["commit", name, "after"])?;
+        let found = [
+            all.client_at(&address, &["offsets", counter])?,
+            all.client_at(&address, &["work", name, "2"])?,
+            kcat(&["-Cqe", "-t", name])?,
+        ];
+        let words = found.iter().flat_map(|text| text.lines());
+        ensure!(words.eq(["10", "2", "3", "before", "after"]), "{name}: {found:?}");
+    }
+    Ok(())
 }
 
 #[derive(Debug, Clone, Copy)]
