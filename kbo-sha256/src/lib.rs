@@ -2,7 +2,7 @@
 //!
 //! Each round of SHA-256 waits for the one before, which leaves the SHA unit of an x86 processor idle for up to half of the time. The
 //! rounds of a second message fill the gaps. Without that unit, as on Intel's processors before Ice Lake, the vector unit does the rounds
-//! of eight messages with AVX2, and of sixteen with AVX-512. Elsewhere `sha2` does them.
+//! of eight messages, with AVX2 or AVX-512. Elsewhere `sha2` does them.
 //!
 //! This is a crate of its own so that every profile can optimise it: the tests run the code that is released.
 

@@ -6,7 +6,6 @@ mod vector;
 use std::arch::is_x86_feature_detected as has;
 use std::arch::x86_64::{__m128i, _mm_setr_epi32};
 
-use self::vector::{eight, sixteen};
 use crate::Lane;
 
 /// FIPS 180-4, 4.2.2.
@@ -60,8 +59,7 @@ impl Unit {
     pub(crate) fn lanes(self) -> usize {
         match self {
             Self::Sha => 2,
-            Self::Avx512 => 16,
-            Self::Avx2 => 8,
+            Self::Avx512 | Self::Avx2 => 8,
         }
     }
 
@@ -76,12 +74,11 @@ impl Unit {
                     interleaved::compress([one.state, other.state], [&one.blocks[..count], &other.blocks[..count]])
                 }
                 (Self::Sha, _) => return false,
-                (Self::Avx512, lanes) if lanes.len() > 8 => sixteen::with_avx512(lanes, count),
-                (Self::Avx512, lanes @ [_, _, ..]) => eight::with_avx512(lanes, count),
-                (Self::Avx2, lanes @ [_, _, _, ..]) => eight::with_avx2(lanes, count),
+                (Self::Avx512, lanes @ [_, _, ..]) => vector::with_avx512(lanes, count),
+                (Self::Avx2, lanes @ [_, _, _, ..]) => vector::with_avx2(lanes, count),
                 (_, lanes) => lanes
                     .iter_mut()
-                    .for_each(|lane| eight::alone(lane.state, &lane.blocks[..count])),
+                    .for_each(|lane| vector::alone(lane.state, &lane.blocks[..count])),
             }
         }
         true

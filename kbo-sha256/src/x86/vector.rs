@@ -1,8 +1,12 @@
-//! The rounds for processors without the SHA extensions, as in FIPS 180-4, 6.2.2. A register has the same word of eight or sixteen blocks.
+//! The rounds for processors without the SHA extensions, as in FIPS 180-4, 6.2.2. A register has the same word of eight blocks.
+//!
+//! The processors with AVX-512 among them are hardly faster with sixteen, and take twice as long for each message.
 
 use std::arch::x86_64::{
-    __m256i, _mm256_extract_epi32, _mm256_setr_epi32, _mm256_setr_epi64x, _mm256_shuffle_epi8, _mm256_unpackhi_epi32,
-    _mm256_unpackhi_epi64, _mm256_unpacklo_epi32, _mm256_unpacklo_epi64,
+    __m256i, _mm256_add_epi32 as add, _mm256_and_si256 as and, _mm256_extract_epi32, _mm256_or_si256 as or,
+    _mm256_set1_epi32 as splat, _mm256_setr_epi32, _mm256_setr_epi64x, _mm256_shuffle_epi8, _mm256_slli_epi32 as left,
+    _mm256_srli_epi32 as right, _mm256_unpackhi_epi32, _mm256_unpackhi_epi64, _mm256_unpacklo_epi32,
+    _mm256_unpacklo_epi64, _mm256_xor_si256 as xor,
 };
 use std::array::from_fn;
 
@@ -32,25 +36,17 @@ macro_rules! next_word {
     }};
 }
 
-/// Defines a function that compresses the first `count` blocks of each lane, with the instructions that its module has imported. It is a
-/// macro because a generic function cannot have the target features of its parameter.
+/// Defines a function that compresses the first `count` blocks of each lane, with these target features.
 macro_rules! compression {
     ($name:ident, $features:literal) => {
         #[target_feature(enable = $features)]
-        pub(in crate::x86) fn $name(lanes: &mut [Lane<'_>], count: usize) {
+        pub(super) fn $name(lanes: &mut [Lane<'_>], count: usize) {
             // Lanes without a message repeat the last one.
-            let filled: [[&Lane<'_>; 8]; EIGHTS] =
-                from_fn(|eight| from_fn(|at| &lanes[(8 * eight + at).min(lanes.len() - 1)]));
-            let blocks = filled.map(|eight| eight.map(|lane| &lane.blocks[..count]));
-            let mut sums: [_; 8] = from_fn(|at| join(filled.map(|eight| register(eight.map(|lane| lane.state[at])))));
+            let filled: [&Lane<'_>; 8] = from_fn(|at| &lanes[at.min(lanes.len() - 1)]);
+            let blocks = filled.map(|lane| &lane.blocks[..count]);
+            let mut sums: [_; 8] = from_fn(|at| register(filled.map(|lane| lane.state[at])));
             for block in 0..count {
-                let mut eights = [[register([0; 8]); EIGHTS]; 16];
-                for (eight, blocks) in blocks.iter().enumerate() {
-                    let words = words(from_fn(|lane| &blocks[lane][block]));
-                    sixteen_times!(|at| eights[at][eight] = words[at]);
-                }
-                let (mut schedule, mut state) = ([splat(0); 16], sums);
-                sixteen_times!(|at| schedule[at] = join(eights[at]));
+                let (mut schedule, mut state) = (words(from_fn(|lane| &blocks[lane][block])), sums);
                 for (quarter, constants) in CONSTANTS.as_flattened().as_chunks::<16>().0.iter().enumerate() {
                     sixteen_times!(|at| {
                         let [a, b, c, d, e, f, g, h] = state;
@@ -73,95 +69,48 @@ macro_rules! compression {
                 }
             }
             for (at, sum) in sums.into_iter().enumerate() {
-                let words = split(sum).map(|eight| extract(eight));
-                for (lane, word) in lanes.iter_mut().zip(words.as_flattened()) {
-                    lane.state[at] = *word;
+                for (lane, word) in lanes.iter_mut().zip(extract(sum)) {
+                    lane.state[at] = word;
                 }
             }
         }
     };
 }
 
-pub(super) mod eight {
-    use std::arch::x86_64::{
-        _mm256_add_epi32 as add, _mm256_and_si256 as and, _mm256_or_si256 as or, _mm256_set1_epi32 as splat,
-        _mm256_slli_epi32 as left, _mm256_srli_epi32 as right, _mm256_xor_si256 as xor,
-    };
+compression!(with_avx2, "avx2");
+compression!(with_avx512, "avx512f,avx512vl");
 
-    use super::{__m256i, Block, CONSTANTS, Lane, State, extract, from_fn, register, words};
-
-    const EIGHTS: usize = 1;
-
-    fn join([words]: [__m256i; EIGHTS]) -> __m256i {
-        words
-    }
-
-    fn split(words: __m256i) -> [__m256i; EIGHTS] {
-        [words]
-    }
-
-    compression!(with_avx2, "avx2");
-    compression!(with_avx512, "avx512f,avx512vl");
-
-    /// Compresses the blocks of one message. Their rounds follow each other, but their schedules do not, and so share the lanes.
-    #[target_feature(enable = "avx2,bmi1,bmi2")]
-    pub(in crate::x86) fn alone(sums: &mut State, blocks: &[Block]) {
-        let mut inputs = [[[0; 8]; 16]; 4];
-        for blocks in blocks.chunks(8) {
-            let mut schedule = words(from_fn(|at| &blocks[at.min(blocks.len() - 1)]));
-            for (inputs, constants) in inputs.iter_mut().zip(CONSTANTS.as_flattened().as_chunks::<16>().0) {
-                sixteen_times!(|at| {
-                    let word = |ahead: usize| schedule[(at + ahead) % 16];
-                    inputs[at] = extract(add(word(0), splat(constants[at].cast_signed())));
-                    schedule[at] = next_word!(word(0), word(1), word(9), word(14));
-                });
+/// Compresses the blocks of one message. Their rounds follow each other, but their schedules do not, and so share the lanes.
+#[target_feature(enable = "avx2,bmi1,bmi2")]
+pub(super) fn alone(sums: &mut State, blocks: &[Block]) {
+    let mut inputs = [[[0; 8]; 16]; 4];
+    for blocks in blocks.chunks(8) {
+        let mut schedule = words(from_fn(|at| &blocks[at.min(blocks.len() - 1)]));
+        for (inputs, constants) in inputs.iter_mut().zip(CONSTANTS.as_flattened().as_chunks::<16>().0) {
+            sixteen_times!(|at| {
+                let word = |ahead: usize| schedule[(at + ahead) % 16];
+                inputs[at] = extract(add(word(0), splat(constants[at].cast_signed())));
+                schedule[at] = next_word!(word(0), word(1), word(9), word(14));
+            });
+        }
+        for block in 0..blocks.len() {
+            let mut state = *sums;
+            for inputs in &inputs {
+                sixteen_times!(|at| state = round(state, inputs[at][block]));
             }
-            for block in 0..blocks.len() {
-                let mut state = *sums;
-                for inputs in &inputs {
-                    sixteen_times!(|at| state = round(state, inputs[at][block]));
-                }
-                for at in 0..8 {
-                    sums[at] = sums[at].wrapping_add(state[at]);
-                }
+            for at in 0..8 {
+                sums[at] = sums[at].wrapping_add(state[at]);
             }
         }
     }
-
-    #[inline(always)]
-    fn round([a, b, c, d, e, f, g, h]: State, input: u32) -> State {
-        let sigma = |word: u32, [x, y, z]: [u32; 3]| word.rotate_right(x) ^ word.rotate_right(y) ^ word.rotate_right(z);
-        let first = (h.wrapping_add(input).wrapping_add(e & f ^ !e & g)).wrapping_add(sigma(e, [6, 11, 25]));
-        let second = sigma(a, [2, 13, 22]).wrapping_add(b ^ (a ^ b) & (b ^ c));
-        [first.wrapping_add(second), a, b, c, d.wrapping_add(first), e, f, g]
-    }
 }
 
-pub(super) mod sixteen {
-    use std::arch::x86_64::{
-        __m512i, _mm512_add_epi32 as add, _mm512_and_si512 as and, _mm512_castsi256_si512, _mm512_extracti64x4_epi64,
-        _mm512_inserti64x4, _mm512_or_si512 as or, _mm512_set1_epi32 as splat, _mm512_slli_epi32 as left,
-        _mm512_srli_epi32 as right, _mm512_xor_si512 as xor,
-    };
-
-    use super::{__m256i, CONSTANTS, Lane, extract, from_fn, register, words};
-
-    const EIGHTS: usize = 2;
-
-    #[target_feature(enable = "avx512f")]
-    fn join([low, high]: [__m256i; EIGHTS]) -> __m512i {
-        _mm512_inserti64x4::<1>(_mm512_castsi256_si512(low), high)
-    }
-
-    #[target_feature(enable = "avx512f")]
-    fn split(words: __m512i) -> [__m256i; EIGHTS] {
-        [
-            _mm512_extracti64x4_epi64::<0>(words),
-            _mm512_extracti64x4_epi64::<1>(words),
-        ]
-    }
-
-    compression!(with_avx512, "avx512f,avx512vl");
+#[inline(always)]
+fn round([a, b, c, d, e, f, g, h]: State, input: u32) -> State {
+    let sigma = |word: u32, [x, y, z]: [u32; 3]| word.rotate_right(x) ^ word.rotate_right(y) ^ word.rotate_right(z);
+    let first = (h.wrapping_add(input).wrapping_add(e & f ^ !e & g)).wrapping_add(sigma(e, [6, 11, 25]));
+    let second = sigma(a, [2, 13, 22]).wrapping_add(b ^ (a ^ b) & (b ^ c));
+    [first.wrapping_add(second), a, b, c, d.wrapping_add(first), e, f, g]
 }
 
 /// The sixteen words of eight blocks.

@@ -1,6 +1,6 @@
 //! A node receives an archive in chunks.
 
-use std::io::{Cursor, Read, Write};
+use std::io::{Read, Write};
 use std::ops::Range;
 
 use kbo_core::manifest::{Hashed, Sha256};
@@ -9,7 +9,7 @@ use zstd::bulk::Decompressor;
 use super::records::{Record, Records};
 use super::sum::Sum;
 use super::{Chunk, compare, damaged};
-use crate::disk::hash;
+use crate::disk::hash::{self, Hasher};
 use crate::error::Error;
 use crate::format::tar::{BLOCK, padding};
 
@@ -31,8 +31,8 @@ pub fn join(
     let mut unchecked = Unchecked {
         zstd: Decompressor::new().map_err(Error::failed_to_read)?,
         // Pages that are not written take no memory.
-        bytes: Vec::with_capacity(hash::portion() + crate::format::chunk::LONGEST),
-        chunks: vec![],
+        bytes: vec![0; hash::portion() + crate::format::chunk::LONGEST],
+        lanes: vec![],
     };
     let joined = write(&mut unchecked, Records::new(source), hashed, tar, progress, cancel);
     // A damaged chunk is the cause of whatever has failed after it.
@@ -94,51 +94,111 @@ fn write(
     Err(Error::Interrupted)
 }
 
-/// Most chunks that are checked together. Each keeps the name of its file.
-const MOST_CHUNKS: usize = 64;
-
-/// Chunks that wait for others, with which they share the lanes of the hash.
+/// The chunks in the lanes of the hash. The next one comes as soon as one has ended, so the lanes stay full although chunks differ in length,
+/// and whoever takes the tar never waits long.
 struct Unchecked {
     zstd: Decompressor<'static>,
     bytes: Vec<u8>,
-    /// Each with its file, and its place in the bytes.
-    chunks: Vec<(String, Chunk, Range<usize>)>,
+    /// In the order of their places.
+    lanes: Vec<Lane>,
+}
+
+struct Lane {
+    file: String,
+    chunk: Chunk,
+    hasher: Hasher,
+    /// The place of what is not hashed yet.
+    rest: Range<usize>,
 }
 
 impl Unchecked {
     /// Returns the content of a chunk, which has the right length.
     fn add(&mut self, file: &str, chunk: Chunk, frame: &[u8]) -> Result<&[u8], Error> {
-        if self.bytes.len() >= hash::portion() || self.chunks.len() >= MOST_CHUNKS {
-            self.check()?;
-        }
-        let start = self.bytes.len();
-        let mut room = Cursor::new(&mut self.bytes);
-        room.set_position(start as u64);
+        let (at, gap) = loop {
+            match self.gap_for(chunk) {
+                Some(found) if self.lanes.len() < kbo_sha256::lanes() => break found,
+                _ => self.advance()?,
+            }
+        };
+        let rest = gap.start..gap.start + chunk.length as usize;
         let length = self
             .zstd
-            .decompress_to_buffer(frame, &mut room)
+            .decompress_to_buffer(frame, &mut self.bytes[gap])
             .map_err(|error| damaged(chunk, &error));
         length
             .and_then(|length| compare(chunk, length as u64, chunk.id))
             .map_err(|error| within(file, &error))?;
-        self.chunks.push((file.to_owned(), chunk, start..self.bytes.len()));
-        Ok(&self.bytes[start..])
+        let lane = Lane {
+            file: file.to_owned(),
+            chunk,
+            hasher: Hasher::default(),
+            rest: rest.clone(),
+        };
+        self.lanes.insert(at, lane);
+        Ok(&self.bytes[rest])
+    }
+
+    /// The first free place that is longer than the chunk, with the number of lanes before it. Without lanes there always is one.
+    fn gap_for(&self, chunk: Chunk) -> Option<(usize, Range<usize>)> {
+        let starts = [0].into_iter().chain(self.lanes.iter().map(|lane| lane.rest.end));
+        let ends = self.lanes.iter().map(|lane| lane.rest.start).chain([self.bytes.len()]);
+        let mut gaps = starts.zip(ends).map(|(start, end)| start..end).enumerate();
+        gaps.find(|(_, gap)| gap.len() > chunk.length as usize)
+    }
+
+    /// Hashes until a chunk has ended, and checks it.
+    fn advance(&mut self) -> Result<(), Error> {
+        let shortest = self.lanes.iter().map(|lane| lane.rest.len()).min().unwrap_or_default();
+        Hasher::update_each(self.lanes.iter_mut().map(|Lane { hasher, rest, .. }| {
+            let piece = &self.bytes[rest.start..][..rest.len().min(shortest.next_multiple_of(hash::BLOCK))];
+            rest.start += piece.len();
+            (hasher, piece)
+        }));
+        for lane in self.lanes.extract_if(.., |lane| lane.rest.is_empty()) {
+            let (size, hash) = (lane.hasher.size(), Sha256(lane.hasher.finish()));
+            compare(lane.chunk, size, hash).map_err(|error| within(&lane.file, &error))?;
+        }
+        Ok(())
     }
 
     fn check(&mut self) -> Result<(), Error> {
-        let hashes = hash::each(&Vec::from_iter(
-            self.chunks.iter().map(|(.., at)| &self.bytes[at.clone()]),
-        ));
-        self.bytes.clear();
-        self.chunks
-            .drain(..)
-            .zip(hashes)
-            .try_for_each(|((file, chunk, at), hash)| {
-                compare(chunk, at.len() as u64, hash).map_err(|error| within(&file, &error))
-            })
+        while !self.lanes.is_empty() {
+            self.advance()?;
+        }
+        Ok(())
     }
 }
 
 fn within(file: &str, error: &Error) -> Error {
     Error::Damaged(format!("{file}: {error}"))
+}
+
+#[test]
+fn a_forged_chunk_is_found_wherever_it_is_among_chunks_that_compete_for_the_memory() {
+    let contents = Vec::from_iter((1..60_u8).map(|at| vec![at; 1 + usize::from(at).pow(3) % 1999]));
+    for forged in (0..contents.len()).map(Some).chain([None]) {
+        let mut unchecked = Unchecked {
+            zstd: Decompressor::new().unwrap(),
+            bytes: vec![0; 3000],
+            lanes: vec![],
+        };
+        let added = contents.iter().enumerate().try_for_each(|(at, content)| {
+            let (mut sent, length) = (content.clone(), content.len().try_into().unwrap());
+            sent[content.len() - 1] += u8::from(forged == Some(at));
+            let chunk = Chunk {
+                id: hash::of(content),
+                length,
+            };
+            assert_eq!(
+                unchecked.add(&at.to_string(), chunk, &super::compress(&sent).unwrap())?,
+                sent
+            );
+            Ok(())
+        });
+        let error = unchecked.check().and(added).err().map(|error| error.to_string());
+        assert_eq!(
+            error.map(|text| text.split(':').next().unwrap().parse().unwrap()),
+            forged
+        );
+    }
 }
