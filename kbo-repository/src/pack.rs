@@ -9,7 +9,7 @@ use crate::crypto::{Key, OVERHEAD};
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, Pack};
 
-/// Bytes of the blobs in a pack, unless a single one has more.
+/// Most bytes of the blobs in a pack, unless a single one has more.
 pub(crate) const FULL: usize = 16 << 20;
 
 /// Room for a pack that is being filled. The allocator takes so much from the system, and returns it at once. What is smaller it would keep

@@ -68,8 +68,9 @@ impl Server {
 
         let jvm = server.jvm.insert(java.jvm_for(&file)?);
         jvm.start(&file, wish.patience)?;
-        // The coordinator is the last part of Kafka to be ready, and asking it costs far less than a proof that fails.
-        let (begun, is_warm) = (Instant::now(), warm_up(kafka));
+        // A proof that fails takes the processor from the start for which it waits.
+        let pause = PAUSE * u32::try_from(settings.metadata.partitions() / 100).unwrap_or(1).max(1);
+        let begun = Instant::now();
         server.served = loop {
             match prove(backup, kafka) {
                 Ok(served) => break served,
@@ -77,11 +78,16 @@ impl Server {
                 Err(why) if begun.elapsed() > wish.patience => {
                     return Err(jvm.failure(&format!("Kafka does not serve the backup: {why}")));
                 }
-                Err(_) => std::thread::sleep(PAUSE + begun.elapsed() / 20),
+                Err(_) => std::thread::sleep(pause + begun.elapsed() / 20),
             }
         };
-        if !is_warm && !warm_up(kafka) && !jvm.runs(&file) {
-            return Err(jvm.failure("Kafka has ended while it started"));
+        // Otherwise the first client would be told to ask again, which some do only after a second.
+        let (broker, begun) = (Plain::at(kafka), Instant::now());
+        while broker.warm_up(WARM_UP).is_err() && begun.elapsed() < WARM_UP {
+            if !jvm.runs(&file) {
+                return Err(jvm.failure("Kafka has ended while it started"));
+            }
+            std::thread::sleep(PAUSE);
         }
         if let Some(delay) = settings.deletion_delay {
             server.sweeper = Some(deleted::keep_sweeping(log_dir, delay).map_err(cannot("start a thread"))?);
@@ -170,18 +176,6 @@ fn free_addresses() -> std::io::Result<[SocketAddr; 4]> {
         third.local_addr()?,
         fourth.local_addr()?,
     ])
-}
-
-/// Returns whether it has succeeded. Otherwise the first client is told to ask again, which some do only after a second.
-fn warm_up(kafka: SocketAddr) -> bool {
-    let (broker, begun) = (Plain::at(kafka), Instant::now());
-    while begun.elapsed() < WARM_UP {
-        if broker.warm_up(WARM_UP).is_ok() {
-            return true;
-        }
-        std::thread::sleep(PAUSE + begun.elapsed() / 20);
-    }
-    false
 }
 
 /// The restore's proof, once. It then removes the members that the backup has left in its groups, for which new consumers would wait.

@@ -3,21 +3,26 @@
 //! A coordinator finds a key's partition by its hash and the number of partitions, and needs an order only among the records of one
 //! partition. No transaction of a template is open. So the logs can follow each other, with new offsets, which no checksum covers.
 
+use std::collections::HashMap;
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 
 use kbo_core::ports::topics::PartitionName;
 
 use super::{Template, is_segment, segment, write};
 use crate::error::{At, Error};
 use crate::kafka::metadata::OneNode;
-use crate::kafka::segment::{Header, extent};
+use crate::kafka::records::records_of;
+use crate::kafka::segment::{CONTROL, Header, extent};
 use crate::node::partitions::TOPIC_ID;
 
 /// Bytes of the largest topic that is merged, which happens in memory. With more, loading the records takes longer than the partitions.
 const LARGEST: u64 = 16 << 20;
+/// Only compression fits more keys into that size.
+const MOST_KEYS: usize = 400_000;
 
 impl Template {
-    /// Leaves a topic with one partition that has all its records, unless it is large or has messages of an old format.
+    /// Leaves a topic with one partition that has all its records, unless it is large or anything about it is in doubt.
     pub fn merge(&mut self, topic: &str, metadata: &mut OneNode) -> Result<(), Error> {
         let names = Vec::from_iter(self.partitions().filter(|name| name.topic == topic).cloned());
         let (Some((_, epochs)), [first @ PartitionName { number: 0, .. }, _, ..]) =
@@ -48,21 +53,20 @@ impl Template {
     /// The batches of these partitions as one segment that begins at offset 0, if they can be one.
     fn concatenation(&self, names: &[PartitionName]) -> Result<Option<Vec<u8>>, Error> {
         let segments = names.iter().flat_map(|name| {
-            let replica = &self.partitions[name];
-            let files = replica.files.iter().filter(|(file, _)| is_segment(file));
-            files.map(|(file, (size, ..))| (self.dir(name).join(file), *size, replica.offsets.start))
+            let files = self.partitions[name].files.iter().filter(|(file, _)| is_segment(file));
+            files.map(move |(file, (size, ..))| (self.dir(name).join(file), *size, name))
         });
         if segments.clone().map(|(_, size, _)| size).sum::<u64>() > LARGEST {
             return Ok(None);
         }
-        let (mut log, mut end) = (vec![], 0_i64);
-        for (path, _, start) in segments {
+        let (mut log, mut end, mut keys) = (vec![], 0_i64, Keys::default());
+        for (path, _, name) in segments {
             let bytes = fs::read(&path).at("read", &path)?;
-            let mut rest = &bytes[..];
+            let (mut rest, start) = (&bytes[..], self.partitions[name].offsets.start);
             while !rest.is_empty() {
                 match next_batch(&mut rest) {
                     Some((header, _)) if header.last_offset < start => {}
-                    Some((header, batch)) if header.base_offset >= start => {
+                    Some((header, batch)) if header.base_offset >= start && keys.admit(name.number, &header, batch) => {
                         log.extend(end.to_be_bytes());
                         log.extend_from_slice(&batch[size_of::<i64>()..]);
                         end += i64::from(header.last_offset_delta) + 1;
@@ -72,6 +76,26 @@ impl Template {
             }
         }
         Ok(i32::try_from(end).is_ok().then_some(log))
+    }
+}
+
+/// The partition of each key so far, by its hash.
+#[derive(Default)]
+struct Keys(HashMap<u64, i32>, RandomState);
+
+impl Keys {
+    /// Whether a batch can follow the others. Damage in it would fail all groups instead of a few. And if somebody has added partitions,
+    /// a key may have outdated records in its former one.
+    fn admit(&mut self, partition: i32, header: &Header, batch: &[u8]) -> bool {
+        let mut fits = true;
+        let read = records_of(batch, &mut |record| {
+            if header.attributes & CONTROL != 0 {
+                return;
+            }
+            let key = self.1.hash_one(record.key);
+            fits = fits && self.0.len() < MOST_KEYS && *self.0.entry(key).or_insert(partition) == partition;
+        });
+        read.is_ok() && fits
     }
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::kafka::segment::testing;
+use crate::kafka::segment::TRANSACTIONAL;
 
 /// A template of the topic `t`, with a log start offset and a segment for each partition.
 fn template(folder: &Path, logs: &[(i64, Vec<u8>)]) -> (Template, OneNode) {
@@ -10,6 +10,7 @@ fn template(folder: &Path, logs: &[(i64, Vec<u8>)]) -> (Template, OneNode) {
         create(&dir).unwrap();
         write(&dir.join(segment(0)), log).unwrap();
         write(&dir.join(TOPIC_ID), "id").unwrap();
+        write(&dir.join("notes.log"), "no segment").unwrap();
         template.index(&name, *start, false).unwrap();
         let (_, epochs) = metadata.topics.entry(name.topic).or_default();
         epochs.insert(number, 10 + number);
@@ -17,23 +18,20 @@ fn template(folder: &Path, logs: &[(i64, Vec<u8>)]) -> (Template, OneNode) {
     (template, metadata)
 }
 
-fn record(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
-    batch(offset, epoch, 0, 0, &[[None, Some(value.as_bytes())]])
+fn record(offset: i64, epoch: i32, key: &str) -> Vec<u8> {
+    batch(offset, epoch, 0, 0, &[[Some(key.as_bytes()), None]])
 }
 
 #[test]
 fn a_write_to_the_last_segment_of_a_log_dir_never_reaches_the_template() {
     let temp = tempfile::tempdir().unwrap();
-    let logs = [
-        vec![],
-        record(0, 0, "small"),
-        testing::batch(0, 1, 0, &vec![0; 1 << 16]),
-    ];
+    let logs = [vec![], record(0, 0, "small"), record(0, 0, &"large".repeat(9000))];
     let (template, metadata) = template(temp.path(), &logs.map(|log| (0, log)));
     template.link(temp.path(), &metadata, None).unwrap();
     for (folder, count) in [("t-0", 1), ("t-1", 1), ("t-2", 2)] {
         let dir = temp.path().join(folder);
-        let found = segments(&open(&dir).unwrap()).unwrap();
+        let mut found = open(&dir).unwrap().names().unwrap();
+        found.retain(|name| is_segment(name));
         assert_eq!(found.len(), count, "{folder}");
         fs::write(dir.join(&found[count - 1]), "new").unwrap();
     }
@@ -61,11 +59,44 @@ fn merged_partitions_keep_the_order_of_their_records_and_bring_no_deleted_one_ba
 }
 
 #[test]
+fn aborted_transactions_are_aborted_at_their_new_offsets() {
+    let open = |key: &[u8]| patched(batch(0, 0, TRANSACTIONAL, 0, &[[Some(key), None]]), 43, &[0; 14]);
+    let temp = tempfile::tempdir().unwrap();
+    let (mut template, mut metadata) = template(temp.path(), &[(0, open(b"a")), (0, open(b"b"))]);
+    template.merge("t", &mut metadata).unwrap();
+    let entry = |fields: [i64; 4]| [&[0, 0], fields.map(i64::to_be_bytes).as_flattened()].concat();
+    let index = temp
+        .path()
+        .join("template/t-0")
+        .join(segment(0))
+        .with_extension("txnindex");
+    assert_eq!(
+        fs::read(index).unwrap(),
+        [entry([0, 0, 1, 2]), entry([0, 2, 3, 4])].concat()
+    );
+}
+
+/// A batch with another field in its header.
+fn patched(mut batch: Vec<u8>, at: usize, field: &[u8]) -> Vec<u8> {
+    batch[at..][..field.len()].copy_from_slice(field);
+    let checksum = crc32c::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+    batch
+}
+
+#[test]
 fn a_topic_that_cannot_be_one_segment_keeps_its_partitions() {
+    let mut damaged = record(0, 0, "damaged");
+    damaged[17] ^= 1;
     for odd in [
-        (1, testing::batch(0, 2, 0, b"partly deleted")),
-        (0, testing::batch(0, i32::MAX, 0, b"too many offsets")),
-        (0, testing::batch(0, 1, 0, &vec![0; 16 << 20])),
+        (0, damaged),
+        (0, record(0, 0, "a")),
+        (1, batch(0, 0, 0, 0, &[[Some(&b"partly deleted"[..]), None]; 2])),
+        (
+            0,
+            patched(record(0, 0, "too many offsets"), 23, &(i32::MAX - 1).to_be_bytes()),
+        ),
+        (0, record(0, 0, &"x".repeat(16 << 20))),
     ] {
         let temp = tempfile::tempdir().unwrap();
         let (mut template, mut metadata) = template(temp.path(), &[(0, record(0, 0, "a")), odd]);
