@@ -235,7 +235,7 @@ fn read_text(folder: &Folder, name: &str) -> Result<String, Error> {
 /// The names of a partition's segments, oldest first.
 fn segments(partition: &Folder) -> Result<Vec<String>, Error> {
     let mut names = partition.names()?;
-    names.retain(|name| name.ends_with(".log"));
+    names.retain(|name| is_segment(name));
     Ok(names)
 }
 
@@ -246,6 +246,10 @@ fn segments_from(partition: &Folder, start: i64) -> Result<Vec<String>, Error> {
         .iter()
         .rposition(|name| segment_file(name).is_some_and(|(base, _)| base <= start));
     Ok(names.split_off(first.unwrap_or(0)))
+}
+
+fn is_segment(file: &str) -> bool {
+    matches!(segment_file(file), Some((_, "log")))
 }
 
 /// Bytes in the segments of a partition; 0 if it is not there.

@@ -24,13 +24,13 @@ use kbo_core::ports::topics::PartitionName;
 use super::exchange::CHECKPOINTS;
 use super::fit::Adjustment;
 use super::unpack::pick;
-use super::{TOPIC_ID, open, segments};
+use super::{TOPIC_ID, is_segment, open, segments};
 use crate::error::{At, Error};
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::encoding::batch;
 use crate::kafka::metadata::{OneNode, Uuid};
 use crate::kafka::records::{Record, records_of};
-use crate::kafka::rules::{CLEAN_SHUTDOWN, segment_file};
+use crate::kafka::rules::CLEAN_SHUTDOWN;
 
 /// The `directory.id` of every log dir.
 const DIRECTORY: Uuid = *b"kbo-branch-dir-1";
@@ -229,10 +229,6 @@ impl Template {
 
 fn segment(base: i64) -> String {
     format!("{base:020}.log")
-}
-
-fn is_segment(file: &str) -> bool {
-    matches!(segment_file(file), Some((_, "log")))
 }
 
 fn stamp(path: &Path) -> Result<Stamp, Error> {
