@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use kbo_archive::disk::hash::{Hasher, complete, with_spare_lanes};
+use kbo_archive::disk::hash::{Hasher, with_spare_lane};
 use kbo_archive::format::chunked::{Chunk, check_each, is_common};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::Sha256;
@@ -390,9 +390,12 @@ impl Repository {
         };
         let opened = Vec::from_iter(blobs.iter().map_while(open));
         let frames = Vec::from_iter(opened.iter().map(|(chunk, frame)| (*chunk, &frame[..])));
-        let mut hasher = Hasher::default();
-        let checked = check_each(&frames, |pieces| with_spare_lanes(pieces, [(&mut hasher, file)]));
-        (complete(hasher, file), checked.iter().flatten().count() == blobs.len())
+        let (mut hasher, mut rest) = (Hasher::default(), file);
+        let checked = check_each(&frames, |pieces| {
+            rest = &rest[with_spare_lane(pieces, &mut hasher, rest)..]
+        });
+        hasher.update(rest);
+        (Sha256(hasher.finish()), checked.iter().flatten().count() == blobs.len())
     }
 }
 

@@ -1,15 +1,13 @@
 //! Packs: a sequence of sealed blobs, followed by a sealed header that lists them.
 
-use std::collections::VecDeque;
-
-use kbo_archive::disk::hash::{Hasher, Pieces, complete, with_spare_lanes};
+use kbo_archive::disk::hash::{Hasher, Pieces, with_spare_lane};
 use kbo_core::manifest::Sha256;
 
 use crate::crypto::{Key, OVERHEAD};
 use crate::error::Error;
 use crate::format::{Blob, BlobKind, Pack};
 
-/// Most bytes of the blobs in a pack, unless a single one has more.
+/// Bytes of the blobs in a pack, unless a single one has more.
 pub(crate) const FULL: usize = 16 << 20;
 
 /// Room for a pack that is being filled. The allocator takes so much from the system, and returns it at once. What is smaller it would keep
@@ -75,52 +73,29 @@ pub(crate) fn size(pack: &Pack) -> u64 {
     blobs + OVERHEAD as u64 + 4
 }
 
-/// The packs of one kind that are not being written yet. A pack is named by its hash, which costs nothing beside those of chunks. So full
-/// ones may wait here for more chunks.
-#[derive(Default)]
-pub(crate) struct Backlog {
-    /// Oldest first.
-    pub(crate) full: VecDeque<Packing>,
-    pub(crate) current: Packing,
-}
-
-impl Backlog {
-    /// Adds pieces to other hashes, and advances those of the packs in the lanes that they leave empty.
-    pub(crate) fn hash_beside(&mut self, pieces: Pieces<'_>) {
-        let packs = self.full.iter_mut().chain([&mut self.current]);
-        with_spare_lanes(pieces, packs.map(|pack| (&mut pack.hasher, &pack.bytes[..])));
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.full.is_empty() && self.current.is_empty()
-    }
-
-    /// Ends the current pack, and begins the next in this memory.
-    pub(crate) fn close(&mut self, memory: Vec<u8>) {
-        if !self.current.is_empty() {
-            self.full
-                .push_back(std::mem::replace(&mut self.current, Packing::within(memory)));
-        }
-    }
-}
-
 /// A pack that is being filled.
 #[derive(Default)]
 pub(crate) struct Packing {
     bytes: Vec<u8>,
     blobs: Vec<Blob>,
-    /// Has the first of the bytes.
+    /// Has the first `hashed` of the bytes.
     hasher: Hasher,
+    hashed: usize,
 }
 
 impl Packing {
     /// An empty one, in the memory of an earlier one.
-    fn within(mut bytes: Vec<u8>) -> Self {
+    pub(crate) fn within(mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         Self {
             bytes,
             ..Self::default()
         }
+    }
+
+    /// Adds pieces to other hashes, and advances the pack's own in a lane that they leave empty.
+    pub(crate) fn hash_beside(&mut self, pieces: Pieces<'_>) {
+        self.hashed += with_spare_lane(pieces, &mut self.hasher, &self.bytes[self.hashed..]);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -160,8 +135,9 @@ impl Packing {
         self.bytes.extend_from_slice(&list);
         let length = u32::try_from(list.len()).map_err(|_| Error::damaged("a pack", "it has too many chunks"))?;
         self.bytes.extend(length.to_le_bytes());
+        self.hasher.update(&self.bytes[self.hashed..]);
         let pack = Pack {
-            id: complete(self.hasher, &self.bytes),
+            id: Sha256(self.hasher.finish()),
             blobs: self.blobs,
         };
         Ok((pack, self.bytes))

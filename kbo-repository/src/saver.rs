@@ -1,6 +1,6 @@
 //! Saves blobs, each only once. Several archives fill the same packs at the same time.
 //!
-//! A pack has 16 MiB. It has 8 MiB in a bucket, or on an x86 processor without SHA instructions, and 4 MiB if more than six nodes send data at once.
+//! A pack has 16 MiB in a folder and 8 MiB in a bucket, or 4 MiB if more than six nodes send data at once.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kbo_archive::Error as ArchiveError;
-use kbo_archive::disk::hash::{Hasher, has_many_lanes};
+use kbo_archive::disk::hash::Hasher;
 use kbo_archive::format::chunked::{Chunk, check_each};
 use kbo_core::manifest::Sha256;
 
@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::format::{BlobKind, Pack};
 use crate::intake::Queue;
 use crate::losses::Lost;
-use crate::pack::{self, Backlog};
+use crate::pack::{self, Packing};
 use crate::repository::{Repository, compressed};
 use crate::uploads::Uploads;
 
@@ -42,8 +42,8 @@ pub(crate) struct Saver {
     archives: AtomicUsize,
     uploads: Uploads,
     /// The packs that are being filled.
-    data: Mutex<Backlog>,
-    trees: Mutex<Backlog>,
+    data: Mutex<Packing>,
+    trees: Mutex<Packing>,
     state: Mutex<State>,
 }
 
@@ -78,12 +78,12 @@ impl Saver {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn backlog(&self, kind: BlobKind) -> MutexGuard<'_, Backlog> {
-        let backlog = match kind {
+    fn packing(&self, kind: BlobKind) -> MutexGuard<'_, Packing> {
+        let packing = match kind {
             BlobKind::Data => &self.data,
             BlobKind::Tree => &self.trees,
         };
-        backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        packing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether an intact pack already contains the blob.
@@ -131,7 +131,7 @@ impl Saver {
     /// Compares frames with the names of their chunks.
     pub(crate) fn check(&self, frames: &[(Chunk, &[u8])]) -> Vec<Result<(), ArchiveError>> {
         check_each(frames, |pieces| match self.data.try_lock() {
-            Ok(mut backlog) => backlog.hash_beside(pieces),
+            Ok(mut packing) => packing.hash_beside(pieces),
             Err(_) => Hasher::update_each(pieces),
         })
     }
@@ -175,37 +175,30 @@ impl Saver {
         self.archives.load(Ordering::Relaxed) > FEW
     }
 
-    /// The size of a pack, and how many full ones wait in the backlog. Together with the uploads they always take about the same memory.
-    fn pack_limits(&self) -> (usize, usize) {
-        if self.is_crowded() {
-            (pack::FULL / 4, 0)
-        } else if !self.repository.backend().is_near() {
-            (pack::FULL / 2, 0)
-        } else if has_many_lanes() {
-            (pack::FULL / 2, 2)
+    /// Half for a bucket, where five packs are in memory instead of two.
+    fn pack_size(&self) -> usize {
+        let size = if self.repository.backend().is_near() {
+            pack::FULL
         } else {
-            (pack::FULL, 0)
-        }
+            pack::FULL / 2
+        };
+        if self.is_crowded() { pack::FULL / 4 } else { size }
     }
 
     /// Puts a compressed blob into a pack.
     fn pack(&self, kind: BlobKind, id: Sha256, length: usize, frame: &[u8]) -> Result<(), Error> {
         loop {
-            let (mut backlog, (size, waiting)) = (self.backlog(kind), self.pack_limits());
-            if backlog.current.has_room(frame.len(), size) {
-                return backlog.current.add(self.repository.key(), (kind, id), length, frame);
+            let mut packing = self.packing(kind);
+            if packing.has_room(frame.len(), self.pack_size()) {
+                return packing.add(self.repository.key(), (kind, id), length, frame);
             }
-            if backlog.full.len() < waiting {
-                backlog.close(vec![]);
-            } else {
-                self.write(backlog)?;
-            }
+            self.write(packing)?;
         }
     }
 
     /// Writes a pack. Offers are answered meanwhile.
-    fn write(&self, backlog: MutexGuard<'_, Backlog>) -> Result<(), Error> {
-        let durable = self.uploads.add(&self.repository, backlog)?;
+    fn write(&self, packing: MutexGuard<'_, Packing>) -> Result<(), Error> {
+        let durable = self.uploads.add(&self.repository, packing)?;
         durable.map_or(Ok(()), |pack| self.note(pack))
     }
 
@@ -250,8 +243,9 @@ impl Saver {
     /// Writes what is left, so that everything is durable and indexed. Returns the total number of bytes added.
     pub(crate) fn flush(&self) -> Result<u64, Error> {
         for kind in [BlobKind::Data, BlobKind::Tree] {
-            while !self.backlog(kind).is_empty() {
-                self.write(self.backlog(kind))?;
+            let packing = self.packing(kind);
+            if !packing.is_empty() {
+                self.write(packing)?;
             }
         }
         while let Some(pack) = self.uploads.next(&self.repository)? {

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use crate::backend::Kind;
 use crate::error::Error;
 use crate::format::Pack;
-use crate::pack::{Backlog, Packing};
+use crate::pack::Packing;
 use crate::repository::Repository;
 
 /// Packs that are uploaded at the same time. Each is in memory until the server has it.
@@ -38,21 +38,18 @@ impl Uploads {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to write the oldest pack, once there is room for it. Until then it stays where it was filled, so that nobody begins another one.
+    /// Begins to write a pack, once there is room for it. Until then it stays where it was filled, so that nobody begins another one.
     /// Returns a pack that is durable by now.
     pub(crate) fn add(
         &self,
         repository: &Arc<Repository>,
-        mut backlog: MutexGuard<'_, Backlog>,
+        mut filled: MutexGuard<'_, Packing>,
     ) -> Result<Option<Pack>, Error> {
         let at_once = if repository.backend().is_near() { 1 } else { AT_ONCE };
         let mut state = self.state();
         let arrived = state.wait(repository, at_once - 1)?;
-        backlog.close(std::mem::take(&mut state.spare));
-        let Some(packing) = backlog.full.pop_front() else {
-            return Ok(arrived);
-        };
-        drop(backlog);
+        let packing = std::mem::replace(&mut *filled, Packing::within(std::mem::take(&mut state.spare)));
+        drop(filled);
         let of_thread = Arc::clone(repository);
         let thread = std::thread::Builder::new().name("kbo-repository-upload".to_owned());
         match thread.spawn(move || upload(&of_thread, packing)) {

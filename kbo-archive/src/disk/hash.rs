@@ -19,43 +19,31 @@ pub type Pieces<'a> = Vec<(&'a mut Hasher, &'a [u8])>;
 /// The memory of an agent is the limit.
 #[doc(hidden)]
 pub fn portion() -> usize {
-    if has_many_lanes() { 24 << 20 } else { 6 << 20 }
+    match kbo_sha256::lanes() {
+        ..=2 => 6 << 20,
+        _ => 24 << 20,
+    }
 }
 
-/// Whether this processor is fast only with many messages at once.
+/// Hashes the pieces, and in a lane that they leave empty the first bytes of `rest`, at no cost. Returns how many of those it has taken.
 #[doc(hidden)]
-pub fn has_many_lanes() -> bool {
-    kbo_sha256::lanes() > 2
-}
-
-/// Hashes the pieces. In the lanes that they leave empty, it advances other hashes at no cost, each with its message from the first byte on.
-#[doc(hidden)]
-pub fn with_spare_lanes<'a>(mut pieces: Pieces<'a>, others: impl IntoIterator<Item = (&'a mut Hasher, &'a [u8])>) {
-    let longest = pieces.iter().map(|(_, piece)| piece.len()).max().unwrap_or(0);
-    let spare = kbo_sha256::lanes().saturating_sub(pieces.len());
-    let unfinished = others.into_iter().filter_map(|(hasher, message)| {
-        let rest = unhashed(hasher, message);
-        (!rest.is_empty()).then(|| (hasher, &rest[..rest.len().min(longest)]))
-    });
-    pieces.extend(unfinished.take(spare));
+pub fn with_spare_lane<'a>(mut pieces: Pieces<'a>, hasher: &'a mut Hasher, rest: &'a [u8]) -> usize {
+    let longest = pieces.iter().map(|(_, piece)| piece.len()).max();
+    let count = longest
+        .filter(|_| pieces.len() < kbo_sha256::lanes())
+        .unwrap_or(0)
+        .min(rest.len());
+    pieces.push((hasher, &rest[..count]));
     Hasher::update_each(pieces);
-}
-
-/// The hash of a message whose beginning the hasher has.
-#[doc(hidden)]
-pub fn complete(mut hasher: Hasher, message: &[u8]) -> Sha256 {
-    hasher.update(unhashed(&hasher, message));
-    Sha256(hasher.finish())
-}
-
-fn unhashed<'a>(hasher: &Hasher, message: &'a [u8]) -> &'a [u8] {
-    &message[usize::try_from(hasher.size()).unwrap_or(message.len())..]
+    count
 }
 
 /// The hash of one content.
 #[doc(hidden)]
 pub fn of(content: &[u8]) -> Sha256 {
-    complete(Hasher::default(), content)
+    let mut hasher = Hasher::default();
+    hasher.update(content);
+    Sha256(hasher.finish())
 }
 
 /// A reader or a writer, with the size and the hash of what has gone through it.
