@@ -143,3 +143,11 @@ fn the_seeds_are_understood() {
     let set = kbo_certs::WildcardSet::from_files(files, &options).unwrap();
     assert!(set.key().is_some() && set.served().len() == 2 && set.root().is_some());
 }
+
+#[test]
+fn an_export_of_format_1_with_a_broken_file_list_is_refused_by_both_readers() {
+    let mut parts = seeds::export().swap_remove(1);
+    let at = parts.windows(5).position(|word| word == b"mtime").unwrap();
+    parts[at] = b'x';
+    assert!(!crate::exported::read(&crate::exported::forged(&parts).unwrap()));
+}

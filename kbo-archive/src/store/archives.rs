@@ -40,13 +40,7 @@ impl Archives {
             StoreError::Format { why, .. } => format(path, why),
             error => error,
         })?;
-        let lists = match found.manifest.format {
-            OLDEST_FORMAT => serde_json::from_slice::<Lists>(&found.text)
-                .map_err(|error| format(path, error.to_string()))?
-                .by_archive(),
-            _ => HashMap::new(),
-        };
-        let place = Place::Export(file, found.starts);
+        let (place, lists) = (Place::Export(file, found.starts), found.lists.by_archive());
         Ok((found.manifest, Self { place, lists }))
     }
 

@@ -75,7 +75,7 @@ pub(super) fn read_whatever_sums_say(dir: &Path, id: &BackupId) -> Result<(Manif
 }
 
 /// The file lists that a manifest of format 1 itself contains.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Lists {
     archives: Vec<List>,
 }

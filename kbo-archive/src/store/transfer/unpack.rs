@@ -10,7 +10,7 @@ use std::thread;
 
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, OLDEST_FORMAT, Sha256};
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::{Pin, StoreError, Stored};
 use kbo_core::text::counted;
@@ -20,7 +20,7 @@ use super::Transfer;
 use crate::disk::pipe::{Filler, pipe};
 use crate::disk::section::Section;
 use crate::format::tar::{HeaderError, Item, ItemKind, Reader, padding};
-use crate::store::document::{self, MANIFEST, PIN, SUMS};
+use crate::store::document::{self, Lists, MANIFEST, PIN, SUMS};
 use crate::store::durable::{format, io as failed};
 use crate::store::pins::LONGEST_PIN;
 use crate::store::sealed;
@@ -74,7 +74,7 @@ pub fn unpack(
         reader: reader(from)?,
         transfer,
     };
-    let (manifest, text) = tar.manifest(receiver.pin())?;
+    let (manifest, text, _) = tar.manifest(receiver.pin())?;
     if manifest.format == CAPTURE_FORMAT {
         return Err(StoreError::Unsupported {
             path: LABEL.to_owned(),
@@ -89,7 +89,7 @@ pub fn unpack(
 /// An exported file whose archives are not read yet.
 pub(in crate::store) struct Located {
     pub(in crate::store) manifest: Manifest,
-    pub(in crate::store) text: Vec<u8>,
+    pub(in crate::store) lists: Lists,
     /// Where each archive begins.
     pub(in crate::store) starts: HashMap<String, u64>,
 }
@@ -106,13 +106,17 @@ pub(in crate::store) fn locate(file: &Arc<File>, size: u64) -> Result<Located, S
         reader: from(0)?,
         transfer: &Transfer::default(),
     };
-    let ((manifest, text), mut starts) = (tar.manifest(None)?, HashMap::new());
+    let ((manifest, text, lists), mut starts) = (tar.manifest(None)?, HashMap::new());
     tar.rest(&manifest, &text, |tar, record| {
         starts.insert(record.name.clone(), tar.reader.position);
         tar.reader = from(tar.reader.position.saturating_add(record.size))?;
         tar.padding(record.size)
     })?;
-    Ok(Located { manifest, text, starts })
+    Ok(Located {
+        manifest,
+        lists,
+        starts,
+    })
 }
 
 fn reader(from: Box<dyn Read + Send>) -> Result<Reader, StoreError> {
@@ -174,7 +178,7 @@ impl Tar<'_> {
         }
     }
 
-    fn manifest(&mut self, pin: Option<&mut Option<Pin>>) -> Result<(Manifest, Vec<u8>), StoreError> {
+    fn manifest(&mut self, pin: Option<&mut Option<Pin>>) -> Result<(Manifest, Vec<u8>, Lists), StoreError> {
         let empty = || wrong("contains no backup");
         let mut first = self.next()?.ok_or_else(empty)?;
         if first.name == PIN {
@@ -201,7 +205,11 @@ impl Tar<'_> {
         let refused = |why| wrong(format!("{MANIFEST}: {why}"));
         let manifest = document::parse_exported(&text, &first.id).map_err(refused)?;
         document::of_files(&manifest).map_err(refused)?;
-        Ok((manifest, text))
+        let lists = match manifest.format {
+            OLDEST_FORMAT => serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?,
+            _ => Lists::default(),
+        };
+        Ok((manifest, text, lists))
     }
 
     /// Reads everything after the manifest. Each file must occur exactly once, and nothing else may.
