@@ -1,6 +1,6 @@
-//! Queries the cluster for the top of the menu, in the background and with a time limit. Results are shown as they
-//! arrive.
+//! Queries the cluster for the top of the menu, in the background. Results are shown as they arrive.
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,8 +15,18 @@ use tokio::time::timeout;
 
 use super::header::{Configuration, NextBackup, NodeOverview, NodeRow, Overview, StoreOverview};
 
-/// Time limit for the answer of a node or the store.
+/// After this time, the menu says that a node or the store has not answered.
 const LIMIT: Duration = Duration::from_secs(8);
+
+/// Goes on waiting after it has called `overdue`, because a slow node may still answer.
+async fn answer_to<T>(question: impl Future<Output = T>, overdue: impl FnOnce(String)) -> T {
+    let mut question = pin!(question);
+    if let Ok(answer) = timeout(LIMIT, &mut question).await {
+        return answer;
+    }
+    overdue(format!("no answer within {} s", LIMIT.as_secs()));
+    question.await
+}
 
 /// A query of the cluster. Dropping it stops the query.
 pub(super) struct Look {
@@ -107,19 +117,19 @@ impl Look {
         for (number, member) in config.cluster.members().enumerate() {
             let (cluster, name, seen) = (cluster.clone(), member.name().clone(), Arc::clone(&self.seen));
             self.tasks.push(runtime.spawn(async move {
-                let answer = timeout(LIMIT, cluster.node_state(&name)).await;
-                let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-                let answer = match answer {
-                    Ok(None) => return,
-                    Ok(Some(Ok(state))) => NodeOverview::State(state),
-                    Ok(Some(Err(error))) => {
-                        seen.has_wrong_passphrase |= error.cause == Some(Cause::WrongPassphrase);
-                        NodeOverview::Unreachable(error.message)
+                let lock = || seen.lock().unwrap_or_else(PoisonError::into_inner);
+                let show = |answer| {
+                    if let Some(node) = lock().nodes.get_mut(number) {
+                        node.seen = answer;
                     }
-                    Err(_) => NodeOverview::Unreachable(format!("no answer within {} s", LIMIT.as_secs())),
                 };
-                if let Some(node) = seen.nodes.get_mut(number) {
-                    node.seen = answer;
+                match answer_to(cluster.node_state(&name), |why| show(NodeOverview::Unreachable(why))).await {
+                    None => {}
+                    Some(Ok(state)) => show(NodeOverview::State(state)),
+                    Some(Err(error)) => {
+                        lock().has_wrong_passphrase |= error.cause == Some(Cause::WrongPassphrase);
+                        show(NodeOverview::Unreachable(error.message));
+                    }
                 }
             }));
         }
@@ -146,16 +156,17 @@ impl Look {
         let kbo = Kbo::new(config.clone()).program_is_this().store_alone();
         let seen = Arc::clone(&self.seen);
         self.tasks.push(runtime.spawn(async move {
-            let read = timeout(LIMIT, async { kbo.open().await?.store_status().await }).await;
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let lock = || seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let question = Box::pin(async { kbo.open().await?.store_status().await });
+            let read = answer_to(question, |why| lock().store = StoreOverview::Unknown(why)).await;
+            let mut seen = lock();
             seen.store = match read {
-                Ok(Ok(read)) => {
+                Ok(read) => {
                     (seen.cluster_id, seen.runs) = (read.cluster_id, read.runs);
                     (seen.running, seen.died) = (read.running, read.died);
                     StoreOverview::Listed(read.backups)
                 }
-                Ok(Err(error)) => StoreOverview::Unknown(error.message),
-                Err(_) => StoreOverview::Unknown(format!("no answer within {} s", LIMIT.as_secs())),
+                Err(error) => StoreOverview::Unknown(error.message),
             };
         }));
     }

@@ -452,15 +452,20 @@ fn sigterm_while_a_command_runs_ends_both() {
 }
 
 #[test]
-fn nodes_that_never_answer_are_given_up_while_the_menu_goes_on() {
-    let (scene, _listener) = silent_nodes();
+fn silent_nodes_are_named_while_the_menu_goes_on_and_their_late_answer_is_shown() {
+    let (scene, listener) = silent_nodes();
     let mut menu = menu(&scene);
     menu.await_text("asking 2 ...").unwrap();
     menu.choose("Backup").unwrap();
     menu.choose("Show").unwrap();
     menu.await_text("which backup?").unwrap();
     let seen = menu.await_text("unreachable: c1, b1").unwrap();
-    assert!(seen.contains("b1: no answer within"), "{seen}");
+    assert!(seen.contains("b1: no answer within 8 s"), "{seen}");
+    drop(listener);
+    menu.await_that("why the connection has ended", |seen| {
+        seen.contains("b1: ") && !seen.contains("no answer within 8 s")
+    })
+    .unwrap();
 }
 
 #[test]
