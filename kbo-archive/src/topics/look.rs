@@ -8,6 +8,7 @@ use kbo_core::topics::{Holdings, Metadata, Picture};
 
 use super::opened::{Files, Opened, Watch};
 use crate::error::Error;
+use crate::format::chunk::has_batches;
 use crate::kafka::indexer::Indexer;
 use crate::kafka::segment::Verifier;
 use crate::kafka::{index, metadata};
@@ -129,7 +130,7 @@ impl Files for Scan {
                 count_metadata(&mut self.metadata_bytes, size)?;
                 self.passing = Some(file.to_owned());
             }
-        } else if file.ends_with(".log") {
+        } else if has_batches(file) {
             self.verifier = Some(Verifier::default().keeping(self.indexer.keep()));
         }
         Ok(true)

@@ -16,7 +16,7 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::is_internal;
 
 use super::fit::Adjustment;
-use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, open, read_text, segments_from};
+use super::{LogDir, REPLACED, Ready, TOPIC_ID, WORK, class_of, is_segment, open, read_text, segments, segments_from};
 use crate::disk::folder::Folder;
 use crate::disk::tree;
 use crate::error::{At, Error};
@@ -90,10 +90,10 @@ fn link_topics(
 }
 
 fn link_segments(from: &Folder, to: &Folder) -> Result<(), Error> {
-    let newest = to.names()?.pop().unwrap_or_default();
+    let newest = segments(to)?.pop().unwrap_or_default();
     let list = || {
         let mut files = from.entries()?;
-        files.retain(|name, _| *name > newest && (name.ends_with(".log") || name.ends_with(".log.swap")));
+        files.retain(|name, _| *name > newest && is_segment(name.trim_end_matches(".swap")));
         Ok::<_, Error>(files)
     };
     for _ in 0..TRIES {

@@ -377,6 +377,7 @@ fn what_is_set_aside_outlives_the_topic_with_its_last_segment() {
     let dirs = [log_dir(root.path(), "today", 0)];
     let (live, deleted) = (dirs[0].path.join("t-0"), dirs[0].path.join("t-0.abc-delete"));
     let topics = BTreeMap::from([("t".to_owned(), "today".to_owned())]);
+    write(live.join("stray.log"), "no segment");
     set_aside(&run(), &topics, &dirs).unwrap();
     write(live.join("00000000000000000010.log"), batch(10, 5, 7, b"late"));
     fs::rename(&live, &deleted).unwrap();

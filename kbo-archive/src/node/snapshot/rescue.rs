@@ -13,6 +13,7 @@ use crate::disk::output::set_attributes;
 use crate::disk::output::set_owner;
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
+use crate::format::chunk::has_batches;
 use crate::kafka::rules::{self, DirClass};
 use crate::node::facts;
 use crate::node::previous_name::{self, Why};
@@ -86,7 +87,7 @@ fn is_wiped(place: &Place, run: &RunId) -> bool {
         let segment = entry
             .path
             .split_once('/')
-            .filter(|(_, name)| name.ends_with(".log") && entry.len() > 0);
+            .filter(|(_, name)| has_batches(name) && entry.len() > 0);
         let Some((partition, _)) = segment else { continue };
         if matches!(rules::dir_class(partition), DirClass::Partition { topic, .. } if !rules::is_internal(&topic)) {
             let is_there = now(partition).is_some();
@@ -104,7 +105,7 @@ fn is_new(partition: &Path) -> bool {
     fs::read_dir(partition).into_iter().flatten().flatten().all(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_empty = || entry.metadata().is_ok_and(|meta| meta.len() == 0);
-        !name.ends_with(".log") || name.trim_start_matches('0') == ".log" && is_empty()
+        !has_batches(&name) || name.trim_start_matches('0') == ".log" && is_empty()
     })
 }
 

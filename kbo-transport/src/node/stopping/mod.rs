@@ -14,6 +14,7 @@ mod tests;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kbo_archive::chunk::has_batches;
 use kbo_archive::facts::log_dir_facts;
 use kbo_core::ports::monitor::{NODE_NOTE, NODE_WARNING};
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, LogDirLock, NodeError, StopRequest};
@@ -136,9 +137,7 @@ impl LocalNode {
                 .iter()
                 .flat_map(|dir| dir.path.join("__cluster_metadata-0").read_dir());
             let files = logs.flatten().flatten().map(|entry| entry.path());
-            let segment = files
-                .filter(|file| file.extension().is_some_and(|end| end == "log"))
-                .max()?;
+            let segment = files.filter(|file| has_batches(&file.to_string_lossy())).max()?;
             let size = segment.metadata().ok()?.len();
             Some((segment, size))
         };
