@@ -20,9 +20,11 @@ use crate::kafka::version_in;
 const LAUNCHER: &[u8] = include_bytes!("Launcher.class");
 /// Kafka takes orders from anybody, so it runs as the user nobody.
 const NOBODY: u32 = 65_534;
-/// The heap grows only as branches need it. Java ignores an archive of classes that does not fit its jars. With its usual selector, log4j
-/// walks the stack for each of a partition's loggers.
-const OPTIONS: &str = "-Xms96m -Xmn48m -XX:MaxRAMPercentage=50 -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
+/// The heap grows only as branches need it. What survives one collection mostly lives as long as its branch, so it is copied only once.
+/// Java ignores an archive of classes that does not fit its jars. With its usual selector, log4j walks the stack for each of a
+/// partition's loggers.
+const OPTIONS: &str = "-Xms160m -Xmn48m -XX:MaxTenuringThreshold=0 -XX:SurvivorRatio=30 -XX:MaxRAMPercentage=50 \
+    -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
     -Dorg.apache.kafka.automatic.config.providers=none -Dlog4j2.disable.jmx=true \
     -Dlog4j2.contextSelector=org.apache.logging.log4j.core.selector.BasicContextSelector";
 const CLASS_ARCHIVE: &str = "/opt/kafka/kafka.jsa";

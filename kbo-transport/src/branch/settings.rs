@@ -21,7 +21,7 @@ const ONE_NODE: &str = "node.id=1 process.roles=broker,controller controller.lis
 /// the controller's empty records, its metadata log grows only when something changes.
 const SMALL: &str = "num.network.threads=1 num.io.threads=2 background.threads=2 num.recovery.threads.per.data.dir=2 \
     num.replica.fetchers=1 group.coordinator.threads=1 share.coordinator.threads=1 log.cleaner.threads=1 \
-    log.cleaner.dedupe.buffer.size=4194304 offsets.load.buffer.size=262144 transaction.state.log.load.buffer.size=262144 \
+    log.cleaner.dedupe.buffer.size=2097152 offsets.load.buffer.size=262144 transaction.state.log.load.buffer.size=262144 \
     share.coordinator.load.buffer.size=262144 metric.reporters= auto.include.jmx.reporter=false controller.quorum.append.linger.ms=0 \
     controlled.shutdown.enable=false metadata.max.idle.interval.ms=0 internal.metadata.max.batch.size.in.bytes=2097152";
 
