@@ -287,15 +287,18 @@ pub(crate) fn connection(sshd: &Sshd) -> Vec<String> {
     pids.split_off(1)
 }
 
+/// Signals the processes of a [`connection`]. What the signal does to the first can end the others before their turn.
 pub(crate) fn signal(name: &str, pids: &[String]) {
-    assert!(
-        Command::new("kill")
-            .arg(format!("-{name}"))
-            .args(pids)
-            .status()
-            .unwrap()
-            .success()
-    );
+    let option = format!("-{name}");
+    let send = |pid: &String| Command::new("kill").args([&option, pid]).output().unwrap();
+    let (first, others) = pids.split_first().unwrap();
+    let sent = send(first);
+    assert!(sent.status.success(), "{sent:?}");
+    for pid in others {
+        let sent = send(pid);
+        let is_gone = !std::fs::exists(format!("/proc/{pid}")).unwrap();
+        assert!(sent.status.success() || is_gone, "{sent:?}");
+    }
 }
 
 #[tokio::test]
