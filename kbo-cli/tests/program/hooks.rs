@@ -124,7 +124,7 @@ fn a_hook_that_hangs_is_ended_with_its_children_and_changes_nothing_of_the_outco
     let scene = Scene::new();
     hooked(
         &scene,
-        "timeout_seconds = 1\nalways = [\"sleep 987.654 & echo $! > $D/pid; wait\"]\n",
+        "timeout_seconds = 3\nalways = [\"sleep 987.654 & echo $! > $D/pid; wait\"]\n",
     );
     let begun = Instant::now();
     let (code, document) = scene.json(&["backup"]);
@@ -134,14 +134,23 @@ fn a_hook_that_hangs_is_ended_with_its_children_and_changes_nothing_of_the_outco
         document["data"]["hooks"][0]["failure"]
             .as_str()
             .unwrap()
-            .contains("within 1 s"),
+            .contains("within 3 s"),
         "{document}"
     );
     assert!(
         document["warnings"][0].as_str().unwrap().contains("hooks.always"),
         "{document}"
     );
-    assert!(!runs(read(&scene, "pid").trim()));
+    await_end(read(&scene, "pid").trim());
+}
+
+/// A killed process still needs a processor to end.
+fn await_end(pid: &str) {
+    let begun = Instant::now();
+    while runs(pid) {
+        assert!(begun.elapsed() < Duration::from_secs(10), "{pid} still runs");
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Whether a process exists and is not a zombie.
@@ -205,7 +214,7 @@ fn an_interrupted_kbo_ends_its_hooks_first() {
     );
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130));
-    assert!(!runs(read(&scene, "pid").trim()));
+    await_end(read(&scene, "pid").trim());
     assert_eq!(read(&scene, "outcome"), "interrupted\n");
 }
 

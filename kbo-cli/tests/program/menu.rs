@@ -71,15 +71,15 @@ fn the_state_stands_on_top_of_the_groups() {
     let scene = Scene::new();
     fs::write(scene.temp.path().join("known_hosts"), "").unwrap();
     let mut menu = menu(&scene);
-    let seen = menu.await_text("unreachable: c1, b1").unwrap();
     for text in [
+        "unreachable: c1, b1",
         "dev: 0 of 2 nodes running",
         "b1: ",
         ID,
         " ago, cluster, ",
         "; no schedule",
     ] {
-        assert!(seen.contains(text), "{text}: {seen}");
+        menu.await_text(text).unwrap();
     }
     let groups = ["Backup", "Restore", "Containers", "Certificates", "Cluster", "Set-up"];
     let at = |seen: &str, group: &str| {
@@ -100,6 +100,12 @@ fn line_with(seen: &str, texts: &[&str]) -> Option<String> {
     let mut lines = seen.lines();
     let found = lines.find(|line| texts.iter().all(|text| line.contains(text)));
     found.map(str::to_owned)
+}
+
+/// Waits for such a line, because a page can arrive in parts. Returns the screen.
+fn await_line(menu: &mut Terminal, texts: &[&str]) -> String {
+    let what = format!("a line with {texts:?}");
+    menu.await_that(&what, |seen| line_with(seen, texts).is_some()).unwrap()
 }
 
 #[test]
@@ -214,12 +220,10 @@ fn a_restore_is_chosen_from_the_list_and_what_preflight_refuses_is_not_asked() {
     menu.await_text(ID).unwrap();
     menu.choose("Restore").unwrap();
     menu.choose("Restore a backup").unwrap();
-    let list = menu.await_text("which backup?").unwrap();
-    let row = list.lines().find(|line| line.starts_with(&format!("> {ID}"))).unwrap();
-    assert!(
-        row.contains(" ago") && row.contains("cluster") && row.contains("KiB"),
-        "{row}"
-    );
+    menu.await_text("which backup?").unwrap();
+    let chosen = format!("> {ID}");
+    let list = await_line(&mut menu, &[&chosen, " ago", "cluster", "KiB"]);
+    let row = list.lines().find(|line| line.starts_with(&chosen)).unwrap();
     let head = list.lines().find(|line| line.starts_with("  BACKUP")).unwrap();
     assert_eq!(head.find("KIND"), row.find("cluster"), "{list}");
     menu.send(ENTER).unwrap();
@@ -248,12 +252,12 @@ fn the_list_tells_what_is_pinned_and_damaged_newest_first() {
     fs::create_dir_all(&newer).unwrap();
     fs::write(newer.join("manifest.json"), "{").unwrap();
     let mut menu = menu(&scene);
-    let seen = menu.await_text("1 DAMAGED").unwrap();
-    let last = seen.lines().find(|line| line.starts_with("last backup")).unwrap();
-    assert!(last.contains(ID) && last.contains("pinned"), "{last}");
+    menu.await_text("1 DAMAGED").unwrap();
+    await_line(&mut menu, &["last backup", ID, "pinned"]);
     menu.choose("Restore").unwrap();
     menu.choose("Restore a backup").unwrap();
     menu.await_text("which backup?").unwrap();
+    await_line(&mut menu, &[ID, "pinned: before the move"]);
     let lines = menu.lines();
     let at = |text: &str| {
         lines
@@ -459,8 +463,8 @@ fn silent_nodes_are_named_while_the_menu_goes_on_and_their_late_answer_is_shown(
     menu.choose("Backup").unwrap();
     menu.choose("Show").unwrap();
     menu.await_text("which backup?").unwrap();
-    let seen = menu.await_text("unreachable: c1, b1").unwrap();
-    assert!(seen.contains("b1: no answer within 8 s"), "{seen}");
+    menu.await_text("unreachable: c1, b1").unwrap();
+    menu.await_text("b1: no answer within 8 s").unwrap();
     drop(listener);
     menu.await_that("why the connection has ended", |seen| {
         seen.contains("b1: ") && !seen.contains("no answer within 8 s")
@@ -521,8 +525,8 @@ fn without_a_configuration_set_up_is_offered_and_a_wrong_one_is_shown() {
     menu.await_text("dev: ").unwrap();
     scene.configure("[storage2]\nx = 1\n");
     menu.send("r").unwrap();
-    let seen = menu.await_text("the configuration cannot be used").unwrap();
-    assert!(seen.contains("storage2"), "{seen}");
+    menu.await_text("the configuration cannot be used").unwrap();
+    menu.await_text("storage2").unwrap();
     menu.send(CTRL_C).unwrap();
     assert_eq!(menu.end().unwrap().code(), Some(130));
 }

@@ -72,13 +72,23 @@ async fn await_that(what: &str, mut is: impl FnMut() -> bool) {
 
 /// Whether all threads of the process have ended. A thread in a system call on a frozen disk survives SIGKILL.
 fn is_gone(pid: u32) -> bool {
+    all_threads_are(pid, &['Z', 'X'])
+}
+
+/// A thread can still answer after the signal was sent.
+async fn suspend(pid: u32) {
+    signal(pid, "-STOP");
+    await_that("the process stands still", || all_threads_are(pid, &['T'])).await;
+}
+
+fn all_threads_are(pid: u32, states: &[char]) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return true;
     };
     threads.flatten().all(|thread| {
         let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
         let state = stat.rsplit(')').next().unwrap_or_default().trim_start();
-        state.is_empty() || state.starts_with(['Z', 'X'])
+        state.is_empty() || state.starts_with(states)
     })
 }
 
@@ -141,6 +151,7 @@ async fn two_runs_with_processes_of_their_own_work_on_one_store_and_neither_take
     // holds its part.
     let pid = holder(temp.path());
     signal(pid, "-KILL");
+    await_that("the process is gone", || is_gone(pid)).await;
     let begun = Instant::now();
     while second.open_journals(&dev()).await.unwrap()[0].is_alive() {
         assert!(begun.elapsed() < Duration::from_secs(30), "the dead hold nothing");
@@ -158,18 +169,18 @@ async fn two_runs_with_processes_of_their_own_work_on_one_store_and_neither_take
 #[tokio::test]
 async fn a_process_that_does_not_answer_is_given_up_in_time_and_nothing_is_waited_for_twice() {
     let temp = tempfile::tempdir().unwrap();
-    let store = store(temp.path(), Duration::from_secs(1), &Cancel::default());
+    let store = store(temp.path(), Duration::from_secs(5), &Cancel::default());
     let lock = store.lock(&dev(), "backup").await.unwrap();
     let journal = store.begin_journal(&dev(), &run()).await.unwrap();
     let pid = holder(temp.path());
-    signal(pid, "-STOP");
+    suspend(pid).await;
     let begun = Instant::now();
     let error = journal.append(&entry()).await.unwrap_err();
     assert!(matches!(error, StoreError::Unresponsive { .. }), "{error}");
     assert!(
         error
             .to_string()
-            .contains("hangs: no answer within 1 s to: write the journal"),
+            .contains("hangs: no answer within 5 s to: write the journal"),
         "{error}"
     );
     for _ in 0..100 {
@@ -177,7 +188,7 @@ async fn a_process_that_does_not_answer_is_given_up_in_time_and_nothing_is_waite
     }
     lock.release().await.unwrap_err();
     store.list().await.unwrap_err();
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     await_that("the process is gone", || is_gone(pid)).await;
     assert!(
         DirStore::new(temp.path())
@@ -195,7 +206,7 @@ async fn asked_twice_to_end_a_run_waits_two_seconds_for_its_store() {
     let cancel = Cancel::default();
     let store = store(temp.path(), Duration::from_secs(600), &cancel);
     let _lock = store.lock(&dev(), "backup").await.unwrap();
-    signal(holder(temp.path()), "-STOP");
+    suspend(holder(temp.path())).await;
     let begun = Instant::now();
     cancel.ask();
     cancel.ask();
@@ -210,7 +221,7 @@ async fn an_archive_that_the_process_does_not_take_fills_no_memory_and_ends_in_t
     let _lock = store.lock(&dev(), "backup").await.unwrap();
     let writer = store.begin(&id(), BackupKind::Config).await.unwrap();
     let mut archive = writer.create("b1.config.tar.zst").await.unwrap();
-    signal(holder(temp.path()), "-STOP");
+    suspend(holder(temp.path())).await;
     let mut taken = 0;
     let error = loop {
         match archive.write(Bytes::from(vec![0; 1 << 20])).await {

@@ -109,6 +109,7 @@ impl Way {
     fn cgroup(&self) -> Option<&'static str> {
         match self {
             Self::Child => Some("child"),
+            Self::Ssh(sshd) if sshd.has_openssh_client => Some("openssh"),
             Self::Ssh(_) => Some("ssh"),
             Self::Docker | Self::Service(_) | Self::Pod(_) => None,
         }

@@ -37,7 +37,7 @@ pub(crate) struct Sshd {
     pub(crate) dir: TempDir,
     pub(crate) port: u16,
     child: Child,
-    has_openssh_client: bool,
+    pub(crate) has_openssh_client: bool,
 }
 
 impl Sshd {

@@ -147,13 +147,16 @@ async fn many_small_writes_arrive_as_written() {
 async fn a_question_and_its_answer_take_no_time() {
     let Some(sshd) = Sshd::start("") else { return };
     let mut pipe = sshd.carrier(&["echo"]).open().await.unwrap();
-    let start = Instant::now();
+    let mut trips = vec![];
     for n in 0..200u32 {
+        let start = Instant::now();
         pipe.writer.write_all(&n.to_be_bytes()).await.unwrap();
         assert_eq!(pipe.reader.read_u32().await.unwrap(), n);
+        trips.push(start.elapsed());
     }
-    // This does not test the speed. A pump that waits for a timer would need more than ten seconds.
-    assert!(start.elapsed() < Duration::from_secs(8), "{:?}", start.elapsed());
+    // This does not test the speed. A pump that waits for a timer delays each trip, and a busy machine only some.
+    trips.sort();
+    assert!(trips[trips.len() / 2] < Duration::from_millis(40), "{trips:?}");
 }
 
 #[tokio::test]
