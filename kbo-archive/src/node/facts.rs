@@ -15,6 +15,7 @@ use sha2::Digest;
 use crate::disk::renames::{self, PROBE};
 use crate::disk::tree::{self, DirEntry, is_gone};
 use crate::error::Error;
+use crate::format::chunk::has_batches;
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::rules::{self, DirClass, HIGH_WATERMARKS, Rule};
 use crate::kafka::{lock, meta_properties};
@@ -272,7 +273,7 @@ impl Look<'_> {
         let inside = self.list(path)?;
         let files: Vec<&DirEntry> = inside.iter().filter(|found| found.meta.is_file()).collect();
         if matches!(class, DirClass::Partition { topic, .. } if !rules::is_internal(topic)) {
-            let is_segment = |found: &DirEntry| found.text().is_some_and(|name| name.ends_with(".log"));
+            let is_segment = |found: &DirEntry| found.text().is_some_and(has_batches);
             self.facts.has_records |= files.iter().any(|found| is_segment(found) && found.meta.len() > 0);
         }
         let names: Vec<&str> = files.iter().map(|found| found.text().unwrap_or("")).collect();

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::format::chunk::has_batches;
 use crate::kafka::rules::{self, DirClass};
 use crate::node::work::DirSpec;
 
@@ -47,7 +48,7 @@ impl Traces {
                 .iter()
                 .any(|time| (tenure.from..tenure.restarted).contains(time));
             match path.extension().and_then(|kind| kind.to_str()) {
-                Some("log") if meta.len() > 0 => {
+                Some("log") if meta.len() > 0 && has_batches(&path.to_string_lossy()) => {
                     self.has_records = true;
                     is_old |= born + MARGIN < tenure.restarted;
                     was_written |= is_of_tenure;
@@ -103,7 +104,8 @@ mod tests {
         let minute = |number: u64| now - Duration::from_secs(600) + Duration::from_secs(60 * number);
         let survives = |from, restarted, written, opened| {
             for (name, at) in [
-                ("orders-0/0.log", written),
+                ("orders-0/00000000000000000000.log", written),
+                ("orders-0/stray.log", 12),
                 ("__cluster_metadata-0/quorum-state", opened),
             ] {
                 let path = dir.path().join(name);

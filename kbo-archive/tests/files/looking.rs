@@ -49,6 +49,17 @@ fn facts_of_a_broker_are_counted_and_leave_nothing() {
 }
 
 #[test]
+fn only_a_segment_counts_as_records() {
+    let machine = Machine::empty();
+    let partition = machine.data().join("orders-0");
+    fs::create_dir_all(&partition).unwrap();
+    for (name, counts) in [("stray.log", false), ("00000000000000000000.log", true)] {
+        fs::write(partition.join(name), "x").unwrap();
+        assert_eq!(facts::dir_facts(&machine.dirs[0]).has_records, counts, "{name}");
+    }
+}
+
+#[test]
 fn missing_empty_and_wrong_things_are_told_apart() {
     let machine = Machine::empty();
     assert_eq!(facts::dir_facts(&machine.dirs[0]).presence, Presence::Missing);

@@ -114,6 +114,17 @@ async fn a_file_that_is_not_what_a_manifest_of_format_1_lists_is_named() {
     assert_eq!(report.archives.iter().filter(|archive| !archive.ok).count(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manifest_of_format_1_with_a_broken_list_is_not_exported() {
+    let (temp, store) = copy("v1");
+    let forged = |document: &mut Value| document["archives"][0]["files"][0]["path"] = 7.into();
+    forge(&store.folder(&id(ID)).await.unwrap(), forged);
+    let file = temp.path().join("x.tar");
+    let exported = export_to_file(&store, &id(ID), &file, false, &Transfer::default()).await;
+    let error = exported.map(drop).unwrap_err().to_string();
+    assert!(error.contains("the backup is damaged"), "{error}");
+}
+
 #[tokio::test]
 async fn an_archive_whose_list_is_lost_is_verified_as_far_as_it_goes() {
     let cut = damaged(|dir| change(dir, ARCHIVE, |bytes| bytes.truncate(bytes.len() - 10))).await;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{Manifest, Sha256};
+use kbo_core::manifest::{Manifest, OLDEST_FORMAT, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::ExportSink;
@@ -13,7 +13,7 @@ use kbo_core::text::counted;
 use kbo_sha256::Hasher;
 
 use super::unpack::MAX_MANIFEST;
-use crate::store::document::{self, MANIFEST, SUMS};
+use crate::store::document::{self, Lists, MANIFEST, SUMS};
 use crate::store::durable::{blocking, format, io as failed};
 use crate::store::layout::Layout;
 use crate::store::read::FileSource;
@@ -67,7 +67,13 @@ fn importable(dir: &Path, id: &BackupId) -> Result<Manifest, StoreError> {
         );
         return Err(format(&path, why));
     }
-    document::read(dir, id).map_err(|error| match error {
+    let read = document::read(dir, id).and_then(|manifest| {
+        if manifest.format == OLDEST_FORMAT {
+            Lists::read(dir)?;
+        }
+        Ok(manifest)
+    });
+    read.map_err(|error| match error {
         StoreError::Format { path, why } => StoreError::Format {
             path,
             why: format!("the backup is damaged: {why}"),

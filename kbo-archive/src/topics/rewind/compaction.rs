@@ -20,6 +20,7 @@ use kbo_core::topics::Picture;
 
 use super::scan::{Scan, Scans};
 use crate::error::Error;
+use crate::format::chunk::has_batches;
 use crate::format::paths;
 use crate::kafka::metadata::{Moves, uuid};
 use crate::kafka::records::records;
@@ -105,7 +106,7 @@ fn damaged(why: impl std::fmt::Display) -> Error {
 impl Files for History {
     fn begin(&mut self, path: &str, _: u64) -> Result<bool, Error> {
         self.verifier = Verifier::default().keeping(Keep::All);
-        Ok(path.contains(METADATA) && path.ends_with(".log"))
+        Ok(path.contains(METADATA) && has_batches(path))
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), Error> {
@@ -126,4 +127,10 @@ impl Files for History {
         let damage = std::mem::take(&mut self.verifier).finish_unclean();
         damage.map(damaged).map_or(Ok(()), Err)
     }
+}
+
+#[test]
+fn only_segments_are_read_as_the_history() {
+    let is_read = |name| History::default().begin(&format!("{METADATA}/{name}"), 1).unwrap();
+    assert_eq!(["00000000000000000000.log", "stray.log"].map(is_read), [true, false]);
 }
