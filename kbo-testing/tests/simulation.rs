@@ -83,6 +83,11 @@ fn an_undo_stops_a_streams_application_that_its_engine_has_started_before_kafka_
 }
 
 #[test]
+fn an_undo_leaves_kafka_as_it_is_if_a_streams_application_does_not_stop() {
+    play_some(Scenario::of_streams, [20_902, 24_330].into_iter());
+}
+
+#[test]
 fn an_undo_does_not_start_what_was_down_when_it_came_to_stop_it() {
     play_some(Scenario::of_a_stack, [3943].into_iter());
     play_some(Scenario::of_a_topic, [978, 10_609].into_iter());

@@ -429,9 +429,7 @@ impl Undo<'_> {
         let is_broker = matches!(step, Step::AwaitBroker { .. });
         match step.reversal().1 {
             Failing::Leftover => {}
-            Failing::EndsUndo if step.node().is_some_and(|name| self.plan.is_unswapped_companion(name)) => {
-                course.failed = true
-            }
+            Failing::EndsUndo if step.node().is_some_and(|name| self.may_run_on(name)) => course.failed = true,
             Failing::EndsUndo => return Err(()),
             Failing::NotStarted if self.plan.companion_of(step).is_some() => {
                 course.failed |= !self.tell_unready(step).await
@@ -455,6 +453,14 @@ impl Undo<'_> {
             Failing::Never => course.failed = true,
         }
         Ok(())
+    }
+
+    /// Whether the undo can go on beside a member that does not stop. A Streams application would keep the state that it has built from
+    /// the restored records.
+    fn may_run_on(&self, name: &NodeName) -> bool {
+        let swaps_back = |step: &Step| matches!(step, Step::SwapBack { node, .. } if node == name);
+        self.plan.is_unswapped_companion(name)
+            && !undo_steps(&self.entries.all(), &self.o.cluster).iter().any(swaps_back)
     }
 
     /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there
