@@ -1,10 +1,12 @@
 //! The state of Streams applications in companions, and the members that a backup has in their groups.
 
+use std::time::Duration;
+
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RestoreRequest;
 use kbo_core::report::Outcome;
 use kbo_core::streams::STATE;
-use kbo_testing::{FakeCluster, Shape};
+use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, Scene, restoring};
 
@@ -57,5 +59,29 @@ async fn state_is_set_aside_whenever_all_of_kafkas_data_go_back() {
         let plan = scene.orchestrator(None).prepare_restore(request).await.plan.to_string();
         assert_eq!(plan.contains("db1: /tmp/kafka-streams/app"), line.is_some(), "{plan}");
         assert!(line.is_none_or(|line| plan.contains(line)), "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn an_undo_waits_for_a_streams_application_that_runs_on_the_restored_records_and_does_not_answer() {
+    let failing_restore = || {
+        Scene::with(STACK.with_companions(&[0, 1]), Job::ProvenRestore, |cluster| {
+            cluster.with("app1", |app| app.streams = Some([].into()));
+            cluster.with("db2", |db| db.exits_on_restored = true);
+        })
+    };
+    let scene = failing_restore().await;
+    let calm = Faults::none(scene.cluster.clock());
+    scene.run(&scene.orchestrator(Some(&calm))).await;
+    let stop = calm.operations().iter().rposition(|what| what == "app1: stop").unwrap();
+
+    for (seconds, outcome) in [(60, Outcome::Failed), (86_400, Outcome::NeedsPerson)] {
+        let scene = failing_restore().await;
+        let absence = Effect::Away(Duration::from_secs(seconds));
+        let faults = Faults::none(scene.cluster.clock()).and(stop, Moment::Before, absence);
+        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        assert_eq!(scene.cluster.stale(), [], "{report:#?}");
+        assert_eq!(scene.cluster.content() == scene.original, outcome == Outcome::Failed);
     }
 }

@@ -264,7 +264,7 @@ impl Undo<'_> {
         let looks = self.glance_at(swaps.filter_map(Step::node).collect()).await;
         let pending = std::mem::take(&mut course.pending);
         course.pending = self.run.window().stop_what_is_on_trial(pending, &looks).await;
-        // No start waits for the stop of a companion without data, so it comes now. Its state for Streams is still set aside.
+        // A start may not wait for the stop of a companion without data, so that stop comes now.
         for name in self.o.cluster.members().rev().map(Member::name) {
             let stop = Step::stop(name);
             let is_due = looks.is_up(name) && self.plan.is_unswapped_companion(name) && course.pending.contains(&stop);
@@ -312,8 +312,7 @@ impl Undo<'_> {
         let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
         // While a node may be running on restored data, all others stay as they are. Old and restored nodes must not
         // run together, and all brokers stop before the first controller.
-        let blocks =
-            |step: &Step| is_stop(step) && !step.node().is_some_and(|name| self.plan.is_unswapped_companion(name));
+        let blocks = |step: &Step| is_stop(step) && !step.node().is_some_and(|name| self.may_run_on(name));
         if course.pending.iter().any(blocks) && !planted::is(Planted::OldBesideNew) {
             return false;
         }
