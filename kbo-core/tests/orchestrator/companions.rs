@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
-use kbo_core::ports::node::ContainerState;
+use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment};
 
@@ -182,6 +182,31 @@ async fn a_companion_that_somebody_else_starts_in_the_window_does_not_run_throug
     let (scene, report) = meddled(BACKUP, "b1: stop", |cluster| cluster.operator_starts("db2")).await;
     assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
     scene.check(&report, "started in the window");
+}
+
+#[tokio::test]
+async fn stops_that_fail_are_not_blamed_on_further_starts() {
+    let start = first(&Scene::operations(STACK, RESTORE).await, "b1: stop");
+    // Each run shows where the next stop comes.
+    let mut refused = vec![];
+    let report = loop {
+        let scene = Scene::new(STACK, RESTORE).await;
+        let cluster = scene.cluster.clone();
+        let starts = Effect::Call(Arc::new(move || cluster.operator_starts("db2")));
+        let mut faults = Faults::none(scene.cluster.clock()).and(start, Moment::Before, starts);
+        for at in &refused {
+            faults = faults.and(*at, Moment::Before, Effect::Fail(NodeErrorKind::Refused));
+        }
+        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        if refused.len() == 3 {
+            break report;
+        }
+        let from = refused.last().unwrap_or(&start) + 1;
+        refused.push(from + first(&faults.operations()[from..], "db2: stop"));
+    };
+    let said = format!("{:?}", report.failures);
+    assert!(said.contains("db2 is running and cannot be stopped"), "{said}");
+    assert!(!said.contains("keeps starting"), "{said}");
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ use crate::machine::{Operation, Phase};
 use crate::plan::Step;
 use crate::planted::{self, Mistake, Planted};
 use crate::ports::node::{NodeError, NodeErrorKind};
+use crate::report::Failure;
 use crate::whose::{disturbance, last_known_member};
 
 /// How long a node is asked again after the snapshots. An engine that restarts is back by then.
@@ -52,6 +53,8 @@ pub(crate) struct WindowState {
     early: BTreeMap<NodeName, String>,
     /// How often each container was stopped again.
     stops: BTreeMap<NodeName, usize>,
+    /// Why the last of these stops has failed, if it has.
+    failed_stops: BTreeMap<NodeName, Failure>,
 }
 
 /// How often a container that something else starts is stopped again before the run is undone.
@@ -64,10 +67,10 @@ impl WindowWatch<'_> {
         for name in self.plan.companions.iter().rev() {
             let is_due = self.plan.is_unswapped_companion(name) && self.plan.stops(name);
             if is_due && self.look_briefly(name).await.is_ok_and(|now| now.state.is_up()) {
-                self.stop_again(name, "before Kafka's data are replaced").await;
+                let _ = self.stop_again(name, "before Kafka's data are replaced").await;
             }
         }
-        self.stop_what_runs(swaps).await;
+        let _ = self.stop_what_runs(swaps).await;
     }
 
     /// After the snapshots: fails if a node was started since its stop.
@@ -171,12 +174,10 @@ impl WindowWatch<'_> {
                     }
                     _ => self.stop_again(name, "before its data were changed").await,
                 };
-                if !stopped && self.needs_a_stop(step, name).await {
-                    let text = format!(
-                        "{} was stopped {STOPS} times, but something else keeps starting it",
-                        self.o.cluster.called(name)
-                    );
-                    return Err(wrong(text, self.o.cluster.runner(name).who_started()));
+                if let Err(error) = stopped
+                    && self.needs_a_stop(step, name).await
+                {
+                    return Err(error);
                 }
                 continue;
             }
@@ -188,8 +189,8 @@ impl WindowWatch<'_> {
     }
 
     /// Stops all nodes with data that are being replaced and that something else has started, brokers before
-    /// controllers. Returns whether all of them are down.
-    async fn stop_what_runs(&self, swaps: &[Step]) -> bool {
+    /// controllers. Fails if one of them does not stay down.
+    async fn stop_what_runs(&self, swaps: &[Step]) -> Result<(), StepError> {
         let stopping = Arc::clone(&self.state().stopping);
         let _one_at_a_time = stopping.lock().await;
         let mut nodes: Vec<&NodeName> = self.o.cluster.members().rev().map(Member::name).collect();
@@ -202,7 +203,7 @@ impl WindowWatch<'_> {
         loop {
             let up = join_all(nodes.iter().map(|name| self.is_up_now(name))).await;
             let mut up = nodes.iter().zip(up).filter_map(|(name, is_up)| is_up.then_some(*name));
-            let Some(name) = up.next() else { return true };
+            let Some(name) = up.next() else { return Ok(()) };
             for name in up.chain([name]) {
                 if self.is_on_trial(name).await {
                     self.state().restored = true;
@@ -210,9 +211,7 @@ impl WindowWatch<'_> {
                     self.state().old = true;
                 }
             }
-            if !self.stop_again(name, "before its data were replaced").await {
-                return false;
-            }
+            self.stop_again(name, "before its data were replaced").await?;
         }
     }
 
@@ -240,13 +239,14 @@ impl WindowWatch<'_> {
         self.look(name).await.is_ok_and(|now| now.state.is_up())
     }
 
-    /// Stops a container that something else has started. Returns false if this was done too often. If the stop fails,
-    /// the step that needs it reports the error.
-    async fn stop_again(&self, name: &NodeName, when: &str) -> bool {
+    /// Stops a container that something else has started. Fails only if this was tried too often, so the caller has to
+    /// check whether the container is down.
+    async fn stop_again(&self, name: &NodeName, when: &str) -> Result<(), StepError> {
         *self.state().stops.entry(name.clone()).or_default() += 1;
         if self.state().stops[name] > STOPS {
-            return false;
+            return Err(self.restless(name));
         }
+        self.state().failed_stops.remove(name);
         let container = self.o.cluster.called(name);
         self.run.warn(match self.run.is_undoing() {
             // The start may have been kbo's own, by an agent or an undo that could not record it.
@@ -259,10 +259,28 @@ impl WindowWatch<'_> {
         if Box::pin(self.run.step(&stop)).await.is_err() {
             if let Some(failure) = self.run.withdrawn(&stop) {
                 self.run.warn(failure.to_string());
+                self.state().failed_stops.insert(name.clone(), failure);
             }
             self.run.absences().silent.remove(name);
         }
-        true
+        Ok(())
+    }
+
+    /// Says why a container still runs after all its stops.
+    fn restless(&self, name: &NodeName) -> StepError {
+        let container = self.o.cluster.called(name);
+        let who_started = self.o.cluster.runner(name).who_started();
+        let failure = self.state().failed_stops.get(name).cloned();
+        match failure {
+            Some(failure) => wrong(
+                format!("{container} is running and cannot be stopped: {}", failure.message),
+                failure.hint.as_deref().unwrap_or(who_started),
+            ),
+            None => wrong(
+                format!("{container} was stopped {STOPS} times, but something else keeps starting it"),
+                who_started,
+            ),
+        }
     }
 
     /// Stops brokers that something else has started before their controllers are up; they are started again in their
