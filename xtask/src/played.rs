@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -35,6 +35,24 @@ impl Played {
     }
 }
 
+/// The commit of the last release, 0.4.
+pub(crate) const RELEASE: &str = "a34f7fa3";
+
+/// Tells whether a name from [`commit`] is of sources that follow the last release.
+pub(crate) fn since_the_release() -> Result<impl Fn(&str) -> bool> {
+    let listed = git(&["rev-list", &format!("{RELEASE}..HEAD")])?;
+    ensure!(
+        listed.status.success(),
+        "this clone lacks the last release, commit {RELEASE}; get it with `git fetch --unshallow`"
+    );
+    let commits = String::from_utf8(listed.stdout)?;
+    Ok(move |name: &str| commits.lines().any(|commit| commit.starts_with(commit_in(name))))
+}
+
+fn commit_in(name: &str) -> &str {
+    name.split_once('-').map_or(name, |(commit, _)| commit)
+}
+
 /// For git, the files that a result depends on: all but those into which the tasks write their results.
 const SOURCES: [&str; 6] = [
     ".",
@@ -62,8 +80,7 @@ pub(crate) fn commit() -> Result<&'static str> {
 
 /// Whether the sources are exactly those that [`commit`] has given this name.
 pub(crate) fn has_the_sources_of(name: &str) -> bool {
-    let commit = name.split_once('-').map_or(name, |(commit, _)| commit);
-    sources_beside(commit).is_some_and(|now| now == name)
+    sources_beside(commit_in(name)).is_some_and(|now| now == name)
 }
 
 /// Names the sources by a commit, and by a checksum of how they differ from it. `None` if git does not know the commit.

@@ -4,13 +4,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
+use crate::played::RELEASE;
 use crate::{lab, tool};
 
 /// Version to install if cargo-semver-checks is missing. It has to know the format of this Rust's rustdoc.
 const TOOL: &str = "0.51.0";
-
-/// The commit of the last release, 0.4.
-const RELEASE: &str = "a34f7fa3";
 
 /// The crates that other programs use. Their manifests name the changes that they may make nevertheless.
 const LIBRARIES: [&str; 6] = [

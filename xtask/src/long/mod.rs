@@ -73,6 +73,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         "the record is about this clone's kbo; unset KBO_UNDER_TEST"
     );
     let commit = played::commit()?;
+    let is_current = played::since_the_release()?;
     test::prepare()?;
     let (begun, mut tally, mut left) = (Instant::now(), Tally::default(), vec![]);
     let limit = args.minutes.map(|minutes| 60 * u64::from(minutes));
@@ -101,7 +102,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 // kbo has not run, so the check may be repeated.
                 Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),
             }
-            reliability::record_summary(&record.table(&all))
+            reliability::record_summary(&record.table(&all, &is_current))
         });
         played.and(stand.clear())
     })?;

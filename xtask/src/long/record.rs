@@ -127,18 +127,17 @@ impl Record {
         )
     }
 
-    /// A row for each group, and a list of the checks whose last run failed.
-    pub(super) fn table(&self, all: &[Check]) -> String {
+    /// A row for each group, and a list of the checks whose last run failed. Only passes on current commits count.
+    pub(super) fn table(&self, all: &[Check], is_current: impl Fn(&str) -> bool) -> String {
         let row = |group: &[Check]| {
-            let passes: Vec<&Pass> = group.iter().filter_map(|check| self.holding(check)).collect();
-            let oldest = passes.iter().min_by_key(|pass| &pass.time);
+            let passes = group.iter().filter_map(|check| self.holding(check));
+            let passes = Vec::from_iter(passes.filter(|pass| is_current(&pass.commit)));
             format!(
-                "| {} | {} | {} | {} | {} |",
+                "| {} | {} | {} | {} |",
                 group[0].group,
                 group.len(),
                 passes.len(),
-                passes.iter().map(|pass| pass.seconds).sum::<u64>().div_ceil(60),
-                oldest.map_or("", |pass| &pass.commit)
+                passes.iter().map(|pass| pass.seconds).sum::<u64>().div_ceil(60)
             )
         };
         let rows: Vec<String> = all.chunk_by(|one, next| one.group == next.group).map(row).collect();
@@ -151,10 +150,7 @@ impl Record {
         };
         format!(
             "{}\n{}",
-            reliability::table(
-                "| Group | Checks | Passed | Their minutes | Commit of the oldest pass |",
-                &rows
-            ),
+            reliability::table("| Group | Checks | Passed on this version | Their minutes |", &rows),
             all.iter().filter_map(failed).collect::<String>()
         )
     }
@@ -195,7 +191,9 @@ mod tests {
         record.enter(&checks[2], on("old", 9), Ok(()), |_| false).unwrap();
         assert_eq!(turn(&record), "bca");
         assert_eq!(checks.each_ref().map(|check| record.seconds(check)), [90, 60, 90]);
-        assert!(record.table(&checks).contains("| task | 3 | 2 | 3 | old |"));
+        assert!(record.table(&checks, |_| true).contains("| task | 3 | 2 | 3 |"));
+        let table = record.table(&checks, |commit| commit == "new");
+        assert!(table.contains("| task | 3 | 1 | 2 |"), "{table}");
         record
             .enter(&checks[0], on("newer", 11), Err(Miss::Failed(String::new())), |_| false)
             .unwrap_err();
@@ -222,7 +220,7 @@ mod tests {
         assert_eq!(record.enter(check, on("second", 2), lost.clone(), |_| true), lost);
         let repeated = record.enter(check, on("second", 3), Ok(()), |commit| commit == "second");
         assert!(matches!(repeated, Err(Miss::Failed(why)) if why.contains("a record is lost")));
-        let table = record.table(&checks);
+        let table = record.table(&checks, |_| true);
         assert!(
             table.contains("| 3 | 0 |") && table.ends_with("- `a` failed on second."),
             "{table}"
@@ -230,6 +228,6 @@ mod tests {
         assert!(record.line(check).contains("first"));
 
         record.enter(check, on("third", 4), Ok(()), |_| false).unwrap();
-        assert!(record.table(&checks).ends_with("| task | 3 | 1 | 2 | third |\n"));
+        assert!(record.table(&checks, |_| true).ends_with("| task | 3 | 1 | 2 |\n"));
     }
 }
