@@ -204,14 +204,22 @@ impl<'a> History<'a> {
         }
     }
 
+    /// Whether more than the state of Streams applications is swapped. That state alone goes back while the others run.
+    fn has_swapped_data(&self) -> bool {
+        let is_only_state = |name| self.plan.is_some_and(|plan| plan.is_unswapped_companion(name));
+        self.swapped.iter().any(|(name, _)| !is_only_state(name))
+    }
+
     /// The stops with which an undo begins, and the starts of companions that follow those of the nodes.
     fn companions(&self, cluster: &Cluster, prior: &Prior) -> (Vec<Step>, Vec<Step>) {
         let was_up = |name: &NodeName| prior.get(name).is_some_and(|state| state.is_up());
         let names = cluster.companions().iter().map(|companion| &companion.name);
         let names = names.filter(|name| self.stopped.contains(*name) && was_up(name));
         // After a takeover their agents may have started any of them.
-        let are_all_exposed = self.taken_over && (!self.swapped.is_empty() || self.has_changed_topics);
-        let must_stop = |name: &&NodeName| !self.operational && (are_all_exposed || self.exposed.contains(*name));
+        let are_all_concerned = self.has_swapped_data() || self.has_changed_topics;
+        let is_concerned = |name: &NodeName| are_all_concerned || self.swapped.iter().any(|(node, _)| node == name);
+        let is_exposed = |name: &NodeName| self.exposed.contains(name) || self.taken_over && is_concerned(name);
+        let must_stop = |name: &&NodeName| !self.operational && is_exposed(name);
         let stops = names.clone().rev().filter(must_stop).map(Step::stop);
         (stops.collect(), names.map(Step::start).collect())
     }
@@ -246,7 +254,8 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
             let is_concerned = plan.topics.is_none() || history.stopped.contains(&node.name);
             history.started.contains(&node.name) || history.taken_over && was_up && is_concerned
         };
-        let is_on_new = |node: &Node| may_be_up(node) && (take_back || history.replaced.contains(&node.name));
+        let are_all_new = take_back && history.has_swapped_data();
+        let is_on_new = |node: &Node| may_be_up(node) && (are_all_new || history.replaced.contains(&node.name));
         // All brokers stop before the first controller, including those that already have their previous container
         // back.
         let mut nodes = cluster.start_order().iter();

@@ -419,6 +419,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         exit_code: None,
         no_health_check: false,
         is_stale: false,
+        swapped_back: None,
         started_alone: false,
         node_id: id,
         strange_disk: None,

@@ -100,6 +100,17 @@ impl World {
         }
     }
 
+    /// At the end of a run: if all of Kafka has its old data back, so has a Streams application its state.
+    pub(super) fn check_streams_state(&mut self, name: &NodeName, run: &RunId) {
+        let kafka = || self.nodes.values().filter(|node| node.is_kafka());
+        let is_undone =
+            kafka().any(|node| node.swapped_back.as_ref() == Some(run)) && !kafka().any(|node| node.is_swapped(run));
+        let companion = &self.nodes[name];
+        if is_undone && companion.streams.is_some() && companion.is_swapped(run) {
+            self.violate(format!("{name} keeps the Streams state of an undone restore"));
+        }
+    }
+
     /// The point of no return follows the readiness of all companions with restored data.
     pub(super) fn check_companions_ready(&mut self, name: &NodeName, run: &RunId, now: Duration) {
         self.forbid_when_calm(name, "lost its replaced data without waiting for", |other| {

@@ -386,6 +386,9 @@ impl NodeData for FakeHost {
             {
                 self.node(&mut world).check_shared(&run)?;
             }
+            if !matches!(request, CleanRequest::Orphans { .. }) {
+                world.check_streams_state(&self.name, &run);
+            }
             if keep == Keep::Nothing {
                 world.check_companions_ready(&self.name, &run, self.cluster.clock().elapsed());
             }

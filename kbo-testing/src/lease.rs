@@ -136,6 +136,7 @@ pub(super) fn swap_back(node: &mut NodeState, run: &RunId, datasets: &[Dataset])
         let replaced = node.work.get_mut(run).and_then(|work| work.replaced.remove(dataset));
         if let Some(replaced) = replaced {
             any = true;
+            node.swapped_back = Some(run.clone());
             let restored = node.live.insert(*dataset, replaced).unwrap_or_default();
             if let Some(work) = node.work.get_mut(run) {
                 work.staged.insert(*dataset, restored);

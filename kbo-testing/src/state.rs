@@ -109,6 +109,8 @@ pub struct NodeState {
     pub no_health_check: bool,
     /// Whether data of Kafka were exchanged while this process of a companion ran.
     pub(super) is_stale: bool,
+    /// The last run whose swap was reverted here.
+    pub(super) swapped_back: Option<RunId>,
     /// Whether its agent has made the last start without a client.
     pub(super) started_alone: bool,
     /// `node.id` in its `meta.properties`.

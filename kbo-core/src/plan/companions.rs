@@ -29,7 +29,7 @@ impl Work<'_> {
         self
     }
 
-    /// Sets the state of Streams applications aside. Nothing waits for those that have no other data, because it is only a cache.
+    /// Sets the state of Streams applications aside. It is only a cache, so the restore does not depend on their readiness.
     pub(super) fn setting_aside(mut self, streams: Streams) -> Self {
         let is_kept = self.cleaned.values().any(|replaced| *replaced == Replaced::Kept);
         for name in streams.keys() {

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RestoreRequest;
-use kbo_core::report::Outcome;
+use kbo_core::ports::node::NodeErrorKind;
+use kbo_core::report::{Outcome, Report};
 use kbo_core::streams::STATE;
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
@@ -62,26 +63,73 @@ async fn state_is_set_aside_whenever_all_of_kafkas_data_go_back() {
     }
 }
 
-#[tokio::test]
-async fn an_undo_waits_for_a_streams_application_that_runs_on_the_restored_records_and_does_not_answer() {
-    let failing_restore = || {
-        Scene::with(STACK.with_companions(&[0, 1]), Job::ProvenRestore, |cluster| {
-            cluster.with("app1", |app| app.streams = Some([].into()));
-            cluster.with("db2", |db| db.exits_on_restored = true);
-        })
-    };
-    let scene = failing_restore().await;
+/// `app1` starts on the restored records, and `db2` then fails the restore. `app3` would start last.
+async fn failing_restore(application: &str) -> Scene {
+    Scene::with(crate::scene::STACK, Job::ProvenRestore, |cluster| {
+        cluster.with(application, |app| app.streams = Some([].into()));
+        cluster.with("db2", |db| db.exits_on_restored = true);
+    })
+    .await
+}
+
+/// Runs that restore with a fault at the last operation of this name.
+async fn failed_restore(application: &str, operation: &str, effect: Effect) -> (Scene, Report) {
+    let scene = failing_restore(application).await;
     let calm = Faults::none(scene.cluster.clock());
     scene.run(&scene.orchestrator(Some(&calm))).await;
-    let stop = calm.operations().iter().rposition(|what| what == "app1: stop").unwrap();
+    let at = calm.operations().iter().rposition(|what| what == operation).unwrap();
 
+    let scene = failing_restore(application).await;
+    let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, effect);
+    let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+    (scene, report)
+}
+
+const GONE: Effect = Effect::Die(NodeErrorKind::Unreachable);
+
+/// Recovers while a member does not answer.
+async fn recover_without(scene: &Scene, name: &str) -> Outcome {
+    let faults = Faults::none(scene.cluster.clock());
+    faults.freeze(name);
+    scene.orchestrator(Some(&faults)).recover().await.unwrap().outcome()
+}
+
+#[tokio::test]
+async fn an_undo_waits_for_a_streams_application_that_runs_on_the_restored_records_and_does_not_answer() {
     for (seconds, outcome) in [(60, Outcome::Failed), (86_400, Outcome::NeedsPerson)] {
-        let scene = failing_restore().await;
         let absence = Effect::Away(Duration::from_secs(seconds));
-        let faults = Faults::none(scene.cluster.clock()).and(stop, Moment::Before, absence);
-        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        let (scene, report) = failed_restore("app1", "app1: stop", absence).await;
         assert_eq!(report.outcome, outcome, "{report:#?}");
         assert_eq!(scene.cluster.stale(), [], "{report:#?}");
         assert_eq!(scene.cluster.content() == scene.original, outcome == Outcome::Failed);
+        let is_urged = |warning: &String| warning.contains("stop app1 by hand");
+        assert_eq!(report.warnings.iter().any(is_urged), outcome == Outcome::NeedsPerson);
     }
+}
+
+#[tokio::test]
+async fn a_recovery_takes_back_the_streams_state_although_all_others_have_gone_back_alone() {
+    let (scene, _) = failed_restore("app1", "app1: stop", GONE).await;
+    for name in ["c1", "b1", "db2", "app3"] {
+        scene.cluster.fire(name);
+    }
+    scene.cluster.clock().advance(Duration::from_secs(120));
+    assert_eq!(recover_without(&scene, "app1").await, Outcome::NeedsPerson);
+    let recovered = scene.orchestrator(None).recover().await.unwrap();
+    assert_eq!(recovered.outcome(), Outcome::Done, "{recovered:#?}");
+    scene.check_whole("after the recovery");
+}
+
+#[tokio::test]
+async fn a_recovery_does_not_wait_for_a_streams_application_that_the_run_has_not_started() {
+    let (scene, _) = failed_restore("app3", "b1: stop", GONE).await;
+    assert_eq!(recover_without(&scene, "app3").await, Outcome::NeedsPerson);
+    let broker = ("b1".parse().unwrap(), Dataset::Data);
+    assert_eq!(scene.cluster.content()[&broker], scene.original[&broker]);
+    assert!(scene.cluster.states()[&broker.0].is_up());
+
+    let started = scene.cluster.since(&broker.0);
+    assert_eq!(recover_without(&scene, "app3").await, Outcome::NeedsPerson);
+    scene.check_recovery("once it answers").await;
+    assert_eq!(scene.cluster.since(&broker.0), started, "Kafka was restarted for it");
 }

@@ -42,7 +42,7 @@
 //! 13. Rules 2 to 10 hold for companions as for nodes. None runs on with what it has read before Kafka's data were exchanged, unless
 //!     kbo names it or its own agent has started it. A backup stops none without data. Without faults they stop last to first, each starts
 //!     once Kafka and those before it are ready, and those with data are ready before replaced data go (`kbo-testing/src/companions.rs`).
-//!     None then starts on a restored cluster with its Streams state, or beside the members of the backup.
+//!     None then starts on a restored cluster with its Streams state, or beside the members of the backup. An undo brings that state back.
 //! 14. A start that wipes the data is called that. If a backup had all its snapshots, it exists or the nodes keep them (`sim/wipe.rs`).
 //!
 //! Rules 2 and 7 have exceptions, and with two central machines also 1 and 3: docs/limits.md has them, and the rare ones

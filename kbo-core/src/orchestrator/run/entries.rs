@@ -51,6 +51,16 @@ impl Entries {
         self.all().iter().any(is_intent)
     }
 
+    /// Whether the run has begun to start a member, and has not stopped it since.
+    pub(crate) fn may_run_since_its_start(&self, name: &NodeName) -> bool {
+        let last = self.all().iter().rev().find_map(|entry| match entry {
+            Entry::Intent { step, .. } if *step == Step::start(name) => Some(true),
+            Entry::Done { step, .. } if *step == Step::stop(name) => Some(false),
+            _ => None,
+        });
+        last == Some(true)
+    }
+
     pub(crate) fn has_done(&self, task: TopicTask) -> bool {
         self.has_finished(&task.into())
     }

@@ -108,7 +108,11 @@ impl Undo<'_> {
         let mut tries = 1;
         loop {
             let event = self.undo_once(is_due).await;
-            if event == Event::UndoDone || !self.run.absences().lost || tries == RESTARTS {
+            if event == Event::UndoDone {
+                return event;
+            }
+            if !self.run.absences().lost || tries == RESTARTS {
+                self.urge_stops();
                 return event;
             }
             tries += 1;
@@ -312,7 +316,7 @@ impl Undo<'_> {
         let is_stop = |step: &Step| matches!(step, Step::Stop { .. });
         // While a node may be running on restored data, all others stay as they are. Old and restored nodes must not
         // run together, and all brokers stop before the first controller.
-        let blocks = |step: &Step| is_stop(step) && !step.node().is_some_and(|name| self.may_run_on(name));
+        let blocks = |step: &Step| is_stop(step) && step.node().is_some_and(|name| self.is_awaited(name));
         if course.pending.iter().any(blocks) && !planted::is(Planted::OldBesideNew) {
             return false;
         }
@@ -460,6 +464,27 @@ impl Undo<'_> {
         let swaps_back = |step: &Step| matches!(step, Step::SwapBack { node, .. } if node == name);
         self.plan.is_unswapped_companion(name)
             && !undo_steps(&self.entries.all(), &self.o.cluster).iter().any(swaps_back)
+    }
+
+    /// Whether the undo waits for a member that does not answer to its stop. A Streams application that the run has not started has
+    /// built no state.
+    fn is_awaited(&self, name: &NodeName) -> bool {
+        !self.plan.is_unswapped_companion(name) || self.entries.may_run_since_its_start(name) && !self.may_run_on(name)
+    }
+
+    /// Agents do not wait for each other, so after a failed undo only a person can keep a companion from meeting Kafka's old data.
+    fn urge_stops(&self) {
+        let left = undo_steps(&self.entries.all(), &self.o.cluster);
+        let swapped = left.iter().filter(|step| matches!(step, Step::SwapBack { .. }));
+        for name in swapped.filter_map(|step| self.plan.companion_of(step)) {
+            if self.entries.may_run_since_its_start(name) {
+                self.run.warn(format!(
+                    "{name} may still run with data or state of the restore, which do not fit Kafka's old records: stop {name} by hand, \
+                     because the nodes go back on their own {} s after kbo has ended",
+                    self.o.settings.lease_grace.as_secs()
+                ));
+            }
+        }
     }
 
     /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there

@@ -211,7 +211,7 @@ impl Undo<'_> {
     /// What each node holds of the run; `None` if it does not answer.
     async fn holdings(&self) -> Vec<(NodeName, Option<Held>)> {
         let held = self.run.on_claimed(
-            |plan, name| !plan.is_unswapped_companion(name),
+            |plan, name| !plan.is_unswapped_companion(name) || plan.streams.contains_key(name),
             |name, node| async move { self.in_time(&name, node.holds(self.run.id())).await },
         );
         let noted = |(name, held): (NodeName, Result<Held, NodeError>)| {
