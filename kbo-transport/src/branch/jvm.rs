@@ -20,11 +20,12 @@ use crate::kafka::version_in;
 const LAUNCHER: &[u8] = include_bytes!("Launcher.class");
 /// Kafka takes orders from anybody, so it runs as the user nobody.
 const NOBODY: u32 = 65_534;
-/// The heap grows only as branches need it. What survives one collection mostly lives as long as its branch, so it is copied only once.
+/// The heap grows only as branches need it. What survives one collection mostly lives as long as its branch, so it is copied only once,
+/// and a larger young generation would save no time.
 /// Java ignores an archive of classes that does not fit its jars. With its usual selector, log4j walks the stack for each of a
 /// partition's loggers.
-const OPTIONS: &str = "-Xms160m -Xmn48m -XX:MaxTenuringThreshold=0 -XX:SurvivorRatio=30 -XX:MaxRAMPercentage=50 \
-    -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
+const OPTIONS: &str = "-Xms112m -Xmn16m -XX:MaxTenuringThreshold=0 -XX:SurvivorRatio=30 -XX:MinHeapFreeRatio=30 \
+    -XX:MaxRAMPercentage=50 -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
     -Dorg.apache.kafka.automatic.config.providers=none -Dlog4j2.disable.jmx=true \
     -Dlog4j2.contextSelector=org.apache.logging.log4j.core.selector.BasicContextSelector";
 const CLASS_ARCHIVE: &str = "/opt/kafka/kafka.jsa";
