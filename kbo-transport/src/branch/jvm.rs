@@ -20,14 +20,17 @@ use crate::kafka::version_in;
 const LAUNCHER: &[u8] = include_bytes!("Launcher.class");
 /// Kafka takes orders from anybody, so it runs as the user nobody.
 const NOBODY: u32 = 65_534;
-/// The heap grows only as branches need it. What survives one collection mostly lives as long as its branch, so it is copied only once,
-/// and a larger young generation would save no time.
+/// The heap grows only as branches need it. What survives one collection mostly lives as long as its branch, so it is copied only once.
 /// Java ignores an archive of classes that does not fit its jars. With its usual selector, log4j walks the stack for each of a
 /// partition's loggers.
-const OPTIONS: &str = "-Xms112m -Xmn16m -XX:MaxTenuringThreshold=0 -XX:SurvivorRatio=30 -XX:MinHeapFreeRatio=30 \
-    -XX:MaxRAMPercentage=50 -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
+const OPTIONS: &str = "-XX:MaxTenuringThreshold=0 -XX:SurvivorRatio=30 -XX:MaxRAMPercentage=50 \
+    -XX:MetaspaceSize=128m -XX:-UsePerfData -Djava.net.preferIPv4Stack=true \
     -Dorg.apache.kafka.automatic.config.providers=none -Dlog4j2.disable.jmx=true \
     -Dlog4j2.contextSelector=org.apache.logging.log4j.core.selector.BasicContextSelector";
+/// A tight heap saves some 40 MiB, but a start with many partitions then takes longer. The first branch of a JVM decides.
+const TIGHT_HEAP: &str = "-Xms112m -Xmn16m -XX:MinHeapFreeRatio=30";
+const ROOMY_HEAP: &str = "-Xms160m -Xmn48m";
+const MANY_PARTITIONS: usize = 100;
 const CLASS_ARCHIVE: &str = "/opt/kafka/kafka.jsa";
 /// Time for the launcher to find Kafka's classes, or to stop a server.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -113,14 +116,19 @@ impl Java {
     }
 
     /// The JVM for the Kafka whose properties are in `file`.
-    pub(super) fn jvm_for(&self, file: &str) -> Result<Arc<Jvm>, NodeError> {
+    pub(super) fn jvm_for(&self, file: &str, partitions: usize) -> Result<Arc<Jvm>, NodeError> {
+        let heap = if partitions < MANY_PARTITIONS {
+            TIGHT_HEAP
+        } else {
+            ROOMY_HEAP
+        };
         let mut shared = lock(&self.shared);
         let why = match &*shared {
             Shared::Started(jvm) if jvm.is_alive() => return Ok(Arc::clone(jvm)),
             Shared::Unfit(why) => why.clone(),
             _ => {
                 let (sender, ready) = channel();
-                let jvm = Arc::new(self.spawn(&["Launcher"], [("ready".to_owned(), sender)].into(), None)?);
+                let jvm = Arc::new(self.spawn(heap, &["Launcher"], [("ready".to_owned(), sender)].into(), None)?);
                 if ready.recv_timeout(PATIENCE).is_ok() {
                     *shared = Shared::Started(Arc::clone(&jvm));
                     return Ok(jvm);
@@ -133,13 +141,17 @@ impl Java {
                 jvm.errors()
             }
         };
-        self.spawn(&["kafka.Kafka", file], Waiting::new(), Some(why))
+        self.spawn(heap, &["kafka.Kafka", file], Waiting::new(), Some(why))
             .map(Arc::new)
     }
 
-    fn spawn(&self, arguments: &[&str], waiting: Waiting, alone: Option<String>) -> Result<Jvm, NodeError> {
+    fn spawn(&self, heap: &str, arguments: &[&str], waiting: Waiting, alone: Option<String>) -> Result<Jvm, NodeError> {
         let mut java = Command::new(&self.program);
-        java.args(java_options(ROOT).split_whitespace().chain(OPTIONS.split_whitespace()));
+        java.args(
+            [&java_options(ROOT), OPTIONS, heap]
+                .into_iter()
+                .flat_map(str::split_whitespace),
+        );
         java.args(
             Path::new(CLASS_ARCHIVE)
                 .exists()

@@ -66,7 +66,7 @@ impl Server {
             .link(&log_dir, &settings.metadata, Some(&backup.cluster_id))?;
         fs::write(&file, text(&settings.properties)).map_err(cannot("write Kafka's properties"))?;
 
-        let jvm = server.jvm.insert(java.jvm_for(&file)?);
+        let jvm = server.jvm.insert(java.jvm_for(&file, settings.metadata.partitions())?);
         jvm.start(&file, wish.patience)?;
         // A proof that fails takes the processor from the start for which it waits.
         let pause = PAUSE * u32::try_from(settings.metadata.partitions() / 100).unwrap_or(1).max(1);
