@@ -204,7 +204,7 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Whether more than the state of Streams applications is swapped. That state alone goes back while the others run.
+    /// Whether more than the state of Streams applications is swapped. That state alone goes back while Kafka runs.
     fn has_swapped_data(&self) -> bool {
         let is_only_state = |name| self.plan.is_some_and(|plan| plan.is_unswapped_companion(name));
         self.swapped.iter().any(|(name, _)| !is_only_state(name))

@@ -479,8 +479,8 @@ impl Undo<'_> {
         for name in swapped.filter_map(|step| self.plan.companion_of(step)) {
             if self.entries.may_run_since_its_start(name) {
                 self.run.warn(format!(
-                    "{name} may still run with data or state of the restore, which do not fit Kafka's old records: stop {name} by hand, \
-                     because the nodes go back on their own {} s after kbo has ended",
+                    "{name} may still run with data or state of the restore, which do not fit Kafka's old records: stop {name} by hand \
+                     now, then run `kbo recover`; nodes that still have restored data go back on their own {} s after kbo has ended",
                     self.o.settings.lease_grace.as_secs()
                 ));
             }
