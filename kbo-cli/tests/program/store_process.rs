@@ -39,11 +39,6 @@ fn store(root: &Path, patience: Duration, cancel: &Cancel) -> ProcessStore {
     ProcessStore::new(root, program, patience, cancel.clone())
 }
 
-/// Its process also has to start and to write within this patience, on a busy machine.
-fn hasty(root: &Path) -> ProcessStore {
-    store(root, Duration::from_secs(5), &Cancel::default())
-}
-
 fn patient(root: &Path) -> ProcessStore {
     store(root, Duration::from_secs(30), &Cancel::default())
 }
@@ -174,7 +169,7 @@ async fn two_runs_with_processes_of_their_own_work_on_one_store_and_neither_take
 #[tokio::test]
 async fn a_process_that_does_not_answer_is_given_up_in_time_and_nothing_is_waited_for_twice() {
     let temp = tempfile::tempdir().unwrap();
-    let store = hasty(temp.path());
+    let store = store(temp.path(), Duration::from_secs(5), &Cancel::default());
     let lock = store.lock(&dev(), "backup").await.unwrap();
     let journal = store.begin_journal(&dev(), &run()).await.unwrap();
     let pid = holder(temp.path());
@@ -222,7 +217,7 @@ async fn asked_twice_to_end_a_run_waits_two_seconds_for_its_store() {
 #[tokio::test]
 async fn an_archive_that_the_process_does_not_take_fills_no_memory_and_ends_in_time() {
     let temp = tempfile::tempdir().unwrap();
-    let store = hasty(temp.path());
+    let store = store(temp.path(), Duration::from_secs(1), &Cancel::default());
     let _lock = store.lock(&dev(), "backup").await.unwrap();
     let writer = store.begin(&id(), BackupKind::Config).await.unwrap();
     let mut archive = writer.create("b1.config.tar.zst").await.unwrap();
@@ -462,7 +457,8 @@ async fn on_a_frozen_disk_the_run_goes_on_the_lock_names_who_waits_and_nothing_i
         return;
     };
     let root = disk.mount.join("cold");
-    let hasty = hasty(&root);
+    // It has to start and to write within this time, too.
+    let hasty = store(&root, Duration::from_secs(1), &Cancel::default());
     let _lock = hasty.lock(&dev(), "backup").await.unwrap();
     let (writer, manifest) = written(&hasty, b"abc").await;
     let pid = holder(&root);
