@@ -4,6 +4,7 @@
 //! left down: the run then needs a person, and names them.
 
 pub(super) mod bad_journals;
+mod companions;
 pub(super) mod dead_runs;
 mod left_down;
 pub(super) mod recovery;

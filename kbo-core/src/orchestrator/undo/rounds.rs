@@ -458,35 +458,6 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Whether the undo can go on beside a member that does not stop. A Streams application would keep the state that it has built from
-    /// the restored records.
-    fn may_run_on(&self, name: &NodeName) -> bool {
-        let swaps_back = |step: &Step| matches!(step, Step::SwapBack { node, .. } if node == name);
-        self.plan.is_unswapped_companion(name)
-            && !undo_steps(&self.entries.all(), &self.o.cluster).iter().any(swaps_back)
-    }
-
-    /// Whether the undo waits for a member that does not answer to its stop. A Streams application that the run has not started has
-    /// built no state.
-    fn is_awaited(&self, name: &NodeName) -> bool {
-        !self.plan.is_unswapped_companion(name) || self.entries.may_run_since_its_start(name) && !self.may_run_on(name)
-    }
-
-    /// Agents do not wait for each other, so after a failed undo only a person can keep a companion from meeting Kafka's old data.
-    fn urge_stops(&self) {
-        let left = undo_steps(&self.entries.all(), &self.o.cluster);
-        let swapped = left.iter().filter(|step| matches!(step, Step::SwapBack { .. }));
-        for name in swapped.filter_map(|step| self.plan.companion_of(step)) {
-            if self.entries.may_run_since_its_start(name) {
-                self.run.warn(format!(
-                    "{name} may still run with data or state of the restore, which do not fit Kafka's old records: stop {name} by hand \
-                     now, then run `kbo recover`; nodes that still have restored data go back on their own {} s after kbo has ended",
-                    self.o.settings.lease_grace.as_secs()
-                ));
-            }
-        }
-    }
-
     /// Reports containers that ended again after this undo had started them. Nobody may have waited for them, if there
     /// was no quorum or it formed without them.
     async fn have_stayed_up(&self, course: &mut UndoProgress) {
