@@ -77,7 +77,11 @@ async fn failed_restore(application: &str, operation: &str, effect: Effect) -> (
     let scene = failing_restore(application).await;
     let calm = Faults::none(scene.cluster.clock());
     scene.run(&scene.orchestrator(Some(&calm))).await;
-    let at = calm.operations().iter().rposition(|what| what == operation).unwrap();
+    let at = calm
+        .operations()
+        .iter()
+        .rposition(|what| what == operation)
+        .expect("the operation");
 
     let scene = failing_restore(application).await;
     let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, effect);
@@ -91,7 +95,12 @@ const GONE: Effect = Effect::Die(NodeErrorKind::Unreachable);
 async fn recover_without(scene: &Scene, name: &str) -> Outcome {
     let faults = Faults::none(scene.cluster.clock());
     faults.freeze(name);
-    scene.orchestrator(Some(&faults)).recover().await.unwrap().outcome()
+    scene
+        .orchestrator(Some(&faults))
+        .recover()
+        .await
+        .expect("a recovery")
+        .outcome()
 }
 
 #[tokio::test]
