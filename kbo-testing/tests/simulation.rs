@@ -156,6 +156,7 @@ fn an_undo_that_leaves_a_topic_shorter_warns_of_its_groups() {
 fn kbo_is_not_blamed_for_what_it_cannot_know_or_do() {
     play_some(Scenario::of_a_topic, [23_682, 50_231, 64_460, 88_937].into_iter());
     play_some(Scenario::played, [50_699].into_iter());
+    play_some(Scenario::proven, [47_562].into_iter());
     play_some(Scenario::reusing, [11_375, 19_595].into_iter());
     play_some(Scenario::of_a_stack, [22_194, 26_514].into_iter());
     play_some(Scenario::of_services, [15_361, 76_496].into_iter());

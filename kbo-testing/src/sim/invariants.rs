@@ -178,6 +178,9 @@ impl Expected {
         }
         if !self.is_dirty {
             stage.as_found();
+        } else if self.beside.is_none() && stage.store.open_runs().is_empty() && stage.leftovers().is_empty() {
+            // The failed act has left nothing to recover, so a node that is down is not the next run's to start.
+            stage.cluster.with_all(|node| node.stopped_by_kbo = false);
         }
         stage.forget_meddlers();
         Before {
