@@ -113,7 +113,7 @@ fn formatted(stage: &Stage) -> Content {
 }
 
 /// If a journal does not show who stopped a container, kbo starts it and reports this. Such violations are accepted, and so
-/// are the starts with which a restore brings a quorum back.
+/// are the starts with which a restore brings a quorum back, and those that do not wait for a node which kbo reports as left down.
 fn forgive_what_is_told(stage: &Stage, told: &[String]) {
     let is_told = |violation: &String| {
         let name = violation.strip_suffix(" was started, which kbo had not stopped");
@@ -124,7 +124,16 @@ fn forgive_what_is_told(stage: &Stage, told: &[String]) {
                     .any(|text| text.contains(name) && text.contains(STARTS_ANYWAY))
         })
     };
-    stage.cluster.world().violations.retain(|violation| !is_told(violation));
+    let is_left_down = |violation: &String| {
+        let awaited = violation.split_once(" was started without waiting for ");
+        let stays_down = |name| {
+            told.iter()
+                .any(|text| text.ends_with(&format!("it stays down; `kbo start {name}` starts it")))
+        };
+        awaited.is_some_and(|(_, name)| stays_down(name))
+    };
+    let violations = &mut stage.cluster.world().violations;
+    violations.retain(|violation| !is_told(violation) && !is_left_down(violation));
 }
 
 /// Checks that a backup contains exactly this content.
