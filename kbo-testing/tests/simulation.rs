@@ -112,6 +112,11 @@ fn a_recovery_leaves_down_what_an_operator_has_stopped_after_an_unrecorded_start
 }
 
 #[test]
+fn a_start_waits_until_its_node_can_tell_who_has_stopped_it() {
+    play_some(Scenario::of_streams, [78_094].into_iter());
+}
+
+#[test]
 fn a_recovery_swaps_back_what_an_undo_has_swapped_without_a_journal() {
     play_some(Scenario::of_a_topic, [13_346, 15_074, 18_396, 19_035].into_iter());
 }
@@ -160,6 +165,7 @@ fn kbo_is_not_blamed_for_what_it_cannot_know_or_do() {
     play_some(Scenario::reusing, [11_375, 19_595].into_iter());
     play_some(Scenario::of_a_stack, [22_194, 26_514].into_iter());
     play_some(Scenario::of_services, [15_361, 76_496].into_iter());
+    play_some(Scenario::of_streams, [76_682].into_iter());
 }
 
 #[test]

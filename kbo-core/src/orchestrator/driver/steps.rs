@@ -14,7 +14,7 @@ use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
-    CleanRequest, ContainerRequest, ContainerState, NodeErrorKind, StartOutcome, StopOutcome, StopRequest,
+    CleanRequest, ContainerRequest, ContainerState, NodeError, NodeErrorKind, StartOutcome, StopOutcome, StopRequest,
 };
 use crate::text::{counted, some_of};
 
@@ -192,7 +192,12 @@ impl Run<'_> {
     async fn start(&self, name: &NodeName) -> Result<StartOutcome, StepError> {
         let transport = self.o.transport(name)?;
         let from = self.o.clock.monotonic();
-        self.window().is_ours_to_start(name).await?;
+        while let Err(error) = self.window().is_ours_to_start(name).await {
+            if !self.pause_before_start(name, from, &error).await {
+                self.entries().withdraw_intent(&Step::start(name));
+                return Err(error.into());
+            }
+        }
         // A node gets its second attempt from the undo.
         let mut has_spare = self.plan.companions.contains(name);
         loop {
@@ -203,16 +208,24 @@ impl Run<'_> {
             if std::mem::take(&mut has_spare) && !error.kind.may_pass() {
                 continue;
             }
-            let is_over = self.o.elapsed(from) >= START_AGAIN;
-            if self.is_undoing() || is_over || !error.kind.may_pass() || self.o.cancel.is_asked() {
+            if !self.pause_before_start(name, from, &error).await {
                 return Err(error.into());
             }
-            self.o.monitor.event(MonitorEvent::Waiting(Waiting::Start {
-                node: name.clone(),
-                why: error.to_string(),
-            }));
-            self.o.clock.sleep(PAUSE).await;
         }
+    }
+
+    /// Waits for the next attempt of a start. Returns false if there is none.
+    async fn pause_before_start(&self, name: &NodeName, from: Duration, error: &NodeError) -> bool {
+        let is_over = self.o.elapsed(from) >= START_AGAIN;
+        if self.is_undoing() || is_over || !error.kind.may_pass() || self.o.cancel.is_asked() {
+            return false;
+        }
+        self.o.monitor.event(MonitorEvent::Waiting(Waiting::Start {
+            node: name.clone(),
+            why: error.to_string(),
+        }));
+        self.o.clock.sleep(PAUSE).await;
+        true
     }
 
     async fn await_isr(&self) -> Result<StepOutcome, StepError> {

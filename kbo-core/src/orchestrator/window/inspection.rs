@@ -258,20 +258,21 @@ impl WindowWatch<'_> {
     }
 
     /// Checked before a planned start: if somebody else has started and stopped the container since this run stopped
-    /// it, it is not started.
+    /// it, it is not started. Nor is it while its node does not answer, because that is unknown then.
     pub(crate) async fn is_ours_to_start(&self, name: &NodeName) -> Result<(), NodeError> {
         if self.run.is_undoing() || !self.entries.has_stopped(name) {
             return Ok(());
         }
-        // The start itself says what is wrong with a node that does not answer.
-        let now = self.run.undo().look_once(name).await;
-        let now = now.ok().filter(|now| !now.state.is_up());
+        let now = match self.run.undo().look_once(name).await {
+            Err(error) if error.kind.may_pass() => return Err(error),
+            // The start itself says what else is wrong with the node.
+            now => now.ok().filter(|now| !now.state.is_up()),
+        };
         let judged = (self.o.cluster.member(name).zip(now))
             .map(|(node, now)| whose_before_start(&self.entries.all(), node, &now));
         let Some(Whose::Theirs(what)) = judged else {
             return Ok(());
         };
-        self.entries.withdraw_intent(&Step::start(name));
         let text = format!(
             "{} {what} since this run stopped it; it stays down",
             self.o.cluster.called(name)
