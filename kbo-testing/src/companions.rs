@@ -120,10 +120,12 @@ impl World {
 
     /// A companion that fails must not keep the others down, so their order binds only where nothing obstructs kbo.
     fn forbid_when_calm(&mut self, name: &NodeName, what: &str, is_in_the_way: impl Fn(&NodeState) -> bool) {
-        if self.is_calm
-            && let Some((other, _)) = self.nodes.iter().find(|(_, other)| is_in_the_way(other))
-        {
-            self.violate(format!("{name} {what} {other}"));
+        let others = self
+            .nodes
+            .iter()
+            .filter(|(_, other)| self.is_calm && is_in_the_way(other));
+        for text in Vec::from_iter(others.map(|(other, _)| format!("{name} {what} {other}"))) {
+            self.violate(text);
         }
     }
 }
