@@ -191,13 +191,16 @@ impl Run<'_> {
     /// whose data are in place. An undo has its own retries.
     async fn start(&self, name: &NodeName) -> Result<StartOutcome, StepError> {
         let transport = self.o.transport(name)?;
-        let from = self.o.clock.monotonic();
+        let mut failing_since = None;
         while let Err(error) = self.window().is_ours_to_start(name).await {
+            // One look that hangs takes longer than all retries.
+            let from = *failing_since.get_or_insert_with(|| self.o.clock.monotonic());
             if !self.pause_before_start(name, from, &error).await {
                 self.entries().withdraw_intent(&Step::start(name));
                 return Err(error.into());
             }
         }
+        let from = self.o.clock.monotonic();
         // A node gets its second attempt from the undo.
         let mut has_spare = self.plan.companions.contains(name);
         loop {
