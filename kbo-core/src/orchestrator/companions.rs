@@ -50,19 +50,23 @@ impl Run<'_> {
         results.attention.retain(|text| !results.failed_starts.contains(text));
     }
 
-    /// Before the point of no return: fails if a companion has ended on its restored data since it was ready.
+    /// Before the point of no return: fails unless each companion is seen to run on its restored data since it was ready.
     pub(super) async fn confirm_companions(&self) -> Result<(), Halt> {
         for companion in self.o.cluster.companions() {
             let name = &companion.name;
             if !self.runs_on_restored(name) {
                 continue;
             }
-            let look = self.window().look_briefly(name).await;
-            if look.is_ok_and(|now| self.has_ended(companion, &now)) {
-                let text = format!("{name} has ended on its restored data since it was ready");
-                let error = wrong(text, format!("see `docker logs {}`", companion.container));
-                return Err(self.fail("keep the new data", Some(name), &error));
-            }
+            let (window, within) = (self.window(), self.o.settings.lease_grace);
+            let error = match self.o.persistently(within, || window.look_briefly(name)).await {
+                Ok(now) if !self.has_ended(companion, &now) => continue,
+                Ok(_) => wrong(
+                    format!("{name} has ended on its restored data since it was ready"),
+                    format!("see `docker logs {}`", companion.container),
+                ),
+                Err(error) => error.into(),
+            };
+            return Err(self.fail("keep the new data", Some(name), &error));
         }
         Ok(())
     }

@@ -265,18 +265,25 @@ async fn a_companion_that_is_down_after_a_cold_backup_is_named_and_the_backup_st
 #[tokio::test]
 async fn a_database_that_ends_while_the_next_is_awaited_takes_the_stack_back_even_if_it_is_restarted() {
     let shape = STACK.with_companions(&[1, 1]);
-    let at = first(&Scene::operations(shape, RESTORE).await, "db2: start");
-    let scene = Scene::new(shape, RESTORE).await;
-    let cluster = scene.cluster.clone();
-    let crash = Effect::Call(Arc::new(move || {
-        cluster.operator_stops("db1");
-        cluster.operator_starts("db1");
-    }));
-    let faults = Faults::none(scene.cluster.clock()).and(at, Moment::After, crash);
-    let report = scene.run(&scene.orchestrator(Some(&faults))).await;
-    assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
-    assert_named(&report, "db1");
-    scene.check(&report, "it has ended");
+    let operations = Scene::operations(shape, RESTORE).await;
+    let at = first(&operations, "db2: start");
+    let look = last(&operations[..first(&operations, ": agree")], "db1: look");
+    for is_away in [false, true] {
+        let scene = Scene::new(shape, RESTORE).await;
+        let cluster = scene.cluster.clone();
+        let crash = Effect::Call(Arc::new(move || {
+            cluster.operator_stops("db1");
+            cluster.operator_starts("db1");
+        }));
+        let mut faults = Faults::none(scene.cluster.clock()).and(at, Moment::After, crash);
+        if is_away {
+            faults = faults.and(look, Moment::Before, Effect::Away(Duration::from_secs(5)));
+        }
+        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
+        assert_named(&report, "db1");
+        scene.check(&report, "it has ended");
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use kbo_core::hazard::{Deed, Hazard};
 use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::Orchestrator;
-use kbo_core::ports::node::ContainerState;
+use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::ports::store::BackupStore;
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
@@ -98,6 +98,38 @@ async fn neither_a_recovery_nor_a_start_wipes_a_node_that_is_down_and_a_backup_s
     assert_eq!(power(&orchestrator, Operation::Start).await.outcome, Outcome::Refused);
     assert!(scene.run(&orchestrator).await.outcome.is_done());
     assert!(is_down(&scene) && scene.cluster.content() == scene.original);
+}
+
+#[tokio::test]
+async fn a_recovery_wipes_no_node_that_has_failed_to_answer_once() {
+    let recover = async |fault: Option<(usize, Effect)>| {
+        let scene = Scene::new(Shape::SINGLE, BACKUP).await;
+        killed_in_the_window(&scene).await;
+        announces(&scene.cluster);
+        wipes(&scene.cluster);
+        let mut faults = Faults::none(scene.cluster.clock());
+        if let Some((at, effect)) = fault {
+            faults = faults.and(at, Moment::Before, effect);
+        }
+        let recovered = scene.orchestrator(Some(&faults)).recover().await.unwrap();
+        assert!(
+            is_down(&scene) && scene.cluster.content() == scene.original,
+            "{:?}\n{recovered:#?}",
+            faults.operations()
+        );
+        assert_eq!(recovered.outcome(), Outcome::NeedsPerson);
+        faults.operations()
+    };
+    let operations = recover(None).await.into_iter().enumerate();
+    for (at, _) in operations.filter(|(_, what)| what.starts_with("x1: ")) {
+        for effect in [
+            Effect::Fail(NodeErrorKind::Unreachable),
+            Effect::Fail(NodeErrorKind::State),
+            Effect::Hang,
+        ] {
+            recover(Some((at, effect))).await;
+        }
+    }
 }
 
 #[tokio::test]

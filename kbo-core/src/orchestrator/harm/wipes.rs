@@ -26,7 +26,7 @@ use crate::machine::Operation;
 use crate::manifest::BackupKind;
 use crate::orchestrator::run::Halt;
 use crate::plan::Step;
-use crate::ports::node::{FactsRequest, LogDirFacts, NodeFacts, Storage};
+use crate::ports::node::{FactsRequest, LogDirFacts, NodeError, NodeFacts, Storage};
 use crate::preflight::wiped_by_its_start;
 use crate::replaced::Kept;
 use crate::served::{Baseline, Comparison, Formats};
@@ -266,22 +266,36 @@ impl Harm<'_> {
         }
     }
 
-    /// Before an undo starts a node: whether that would wipe its data. A recovery has had no preflight, so it asks now.
-    pub(crate) async fn would_wipe(&self, name: &NodeName) -> bool {
+    /// Before an undo starts a node: whether that may wipe its data. A recovery has had no preflight, so it asks now. Fails if the node
+    /// may be able to tell later.
+    pub(crate) async fn may_wipe(&self, name: &NodeName) -> Result<bool, NodeError> {
         if self.state().wipers.contains(name) {
-            return true;
+            return Ok(true);
         }
         let is_due = self.facts.nodes.is_empty() && !self.o.settings.trusts_restarts;
         let Some(node) = self.o.cluster.node(name).filter(|_| is_due) else {
-            return false;
+            return Ok(false);
         };
-        let facts = self.o.within(LOOK, self.o.log_dirs_now(name)).await;
-        let Some(finding) = facts.and_then(|facts| wiped_by_its_start(node, &facts.ok()?)) else {
-            return false;
+        let (message, hint) = match self.run.undo().in_time(name, self.o.log_dirs_now(name)).await {
+            Err(error)
+            | Ok(NodeFacts {
+                container: Err(error), ..
+            }) if error.kind.may_pass() => return Err(error),
+            Err(error) => (
+                format!(
+                    "it stays down, because kbo cannot tell whether a start would wipe its data: {}",
+                    error.message
+                ),
+                Some(format!("once the cause is gone, run `kbo start {name}`")),
+            ),
+            Ok(facts) => match wiped_by_its_start(node, &facts) {
+                Some(finding) => (finding.message, finding.hint),
+                None => return Ok(false),
+            },
         };
-        let step = Step::start(name).to_string();
-        self.run.add_failure(&step, Some(name), finding.message, finding.hint);
-        true
+        self.run
+            .add_failure(&Step::start(name).to_string(), Some(name), message, hint);
+        Ok(true)
     }
 
     /// At the end of a run: says what was wiped, and where the records are.

@@ -14,7 +14,12 @@ impl Undo<'_> {
     /// quorum that it would wait for.
     pub(super) async fn is_somebody_elses(&self, step: &Step) -> Result<bool, NodeError> {
         Ok(match step {
-            Step::Start { node } => self.is_stopped_by_another(node).await? || Box::pin(self.spares(node)).await,
+            Step::Start { node } => match self.is_stopped_by_another(node).await {
+                Ok(true) => true,
+                Err(error) if error.kind.may_pass() => return Err(error),
+                // After another error the start is tried, so it needs its guard too.
+                Ok(false) | Err(_) => Box::pin(self.spares(node)).await?,
+            },
             Step::AwaitQuorum => {
                 let all = self.o.cluster.controllers().len();
                 let up = self.run.up_with_away();
@@ -82,13 +87,13 @@ impl Undo<'_> {
     }
 
     /// Whether the node stays down because its start would wipe its data, or may wipe their only copy.
-    async fn spares(&self, name: &NodeName) -> bool {
+    async fn spares(&self, name: &NodeName) -> Result<bool, NodeError> {
         let harm = self.run.harm();
-        let spares = harm.would_wipe(name).await || harm.clear_start(name).await.is_err();
+        let spares = harm.may_wipe(name).await? || harm.clear_start(name).await.is_err();
         if spares {
             self.run.absences().left_alone.insert(name.clone());
             self.state().beyond_recovery = true;
         }
-        spares
+        Ok(spares)
     }
 }

@@ -73,7 +73,7 @@ impl Undo<'_> {
         self.in_time(name, self.run.window().look(name)).await
     }
 
-    pub(super) async fn in_time<T>(
+    pub(crate) async fn in_time<T>(
         &self,
         name: &NodeName,
         answer: impl Future<Output = Result<T, NodeError>>,
