@@ -133,6 +133,24 @@ async fn a_recovery_wipes_no_node_that_has_failed_to_answer_once() {
 }
 
 #[tokio::test]
+async fn a_recovery_does_not_say_of_a_running_node_that_it_stays_down() {
+    let recover = async |failing: Option<usize>| {
+        let scene = Scene::new(Shape::SINGLE, BACKUP).await;
+        killed_in_the_window(&scene).await;
+        scene.cluster.operator_starts("x1");
+        let mut faults = Faults::none(scene.cluster.clock());
+        if let Some(at) = failing {
+            faults = faults.and(at, Moment::Before, Effect::Fail(NodeErrorKind::State));
+        }
+        let recovered = scene.orchestrator(Some(&faults)).recover().await.unwrap();
+        assert!(recovered.outcome().is_done(), "{recovered:#?}");
+        faults.operations()
+    };
+    let facts = recover(None).await.iter().position(|what| what == "x1: facts");
+    recover(Some(facts.unwrap())).await;
+}
+
+#[tokio::test]
 async fn a_backup_whose_start_wipes_is_committed_says_so_and_rotates_nothing() {
     for shape in SHAPES {
         let scene = Scene::with(shape, BACKUP, wipes).await;

@@ -276,7 +276,11 @@ impl Harm<'_> {
         let Some(node) = self.o.cluster.node(name).filter(|_| is_due) else {
             return Ok(false);
         };
-        let (message, hint) = match self.run.undo().in_time(name, self.o.log_dirs_now(name)).await {
+        let facts = self.run.undo().in_time(name, self.o.log_dirs_now(name)).await;
+        if facts.is_err() && self.run.undo().look_at([name]).await.is_up(name) {
+            return Ok(false);
+        }
+        let (message, hint) = match facts {
             Err(error)
             | Ok(NodeFacts {
                 container: Err(error), ..
