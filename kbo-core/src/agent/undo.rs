@@ -4,6 +4,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio::sync::Mutex;
+
 use super::companion::Keeper;
 use super::duty::Duty;
 use super::host::Host;
@@ -183,15 +185,15 @@ pub(super) async fn carry_out(
             // A full disk is no reason to leave the node as it is.
             tracing::warn!(%run, %error, "cannot record that the undo has begun");
         }
-        let was_up = node.state().await.is_ok_and(|state| state.is_up());
-        if let Err(why) = persist(limits, clock, "swap back", || swap_back(node, &duty)).await {
+        let running = Mutex::new(None);
+        if let Err(why) = persist(limits, clock, "swap back", || swap_back(node, &duty, &running)).await {
             // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
             leases.yield_back(run);
             return DutyOutcome::Failed(why);
         }
         // If the container was running, this agent has just stopped it. If it was down, somebody else had left it so.
-        if was_up && let Ok(now) = node.look().await {
-            duty.left = Some(now);
+        if let Some(running) = running.into_inner() {
+            duty.left = Some(node.look().await.unwrap_or(running));
         }
         let left = duty.left.clone();
         let noted = leases.note(run, duty.grace, |duty| {
@@ -355,7 +357,12 @@ async fn start_unless_stopped_by_another(
     Ok(now.map_or(Started::Unknown, Started::Now))
 }
 
-async fn swap_back(node: &dyn Host, duty: &Duty) -> Result<(), NodeError> {
+/// `running` gets the container that this has stopped, and keeps it if a later step fails and this is repeated.
+async fn swap_back(node: &dyn Host, duty: &Duty, running: &Mutex<Option<ContainerNow>>) -> Result<(), NodeError> {
+    let now = node.look().await?;
+    if now.state.is_up() {
+        *running.lock().await = Some(now);
+    }
     node.stop(&StopRequest {
         run: duty.run.clone(),
         timeout: DISCARDED,

@@ -24,6 +24,7 @@ struct Inner {
     starts: u32,
     starts_after_a_look: bool,
     looks: usize,
+    failing_look: Option<usize>,
     calls: Vec<String>,
     stop_takes: Duration,
     failing_starts: u32,
@@ -41,6 +42,7 @@ impl FakeEngine {
             starts: 1,
             starts_after_a_look: false,
             looks: 0,
+            failing_look: None,
             calls: Vec::new(),
             stop_takes: Duration::ZERO,
             failing_starts: 0,
@@ -118,6 +120,12 @@ impl FakeEngine {
             .push(mount);
     }
 
+    /// One inspection fails, after so many further ones have succeeded.
+    pub(crate) fn fail_a_look_after(&self, looks: usize) {
+        let mut inner = self.inner.lock().unwrap();
+        inner.failing_look = Some(inner.looks + looks + 1);
+    }
+
     pub(crate) fn fail_starts(&self, times: u32) {
         self.inner.lock().unwrap().failing_starts = times;
     }
@@ -133,7 +141,13 @@ impl Engine for FakeEngine {
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
-        self.inner.lock().unwrap().looks += 1;
+        {
+            let mut inner = self.inner.lock().unwrap();
+            inner.looks += 1;
+            if inner.failing_look == Some(inner.looks) {
+                return Err(NodeError::new(NodeErrorKind::Engine, "the engine is not up"));
+            }
+        }
         let state = if is_aside(container) {
             let inner = self.inner.lock().unwrap();
             if inner.bodies.contains_key(container) {
