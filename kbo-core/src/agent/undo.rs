@@ -4,8 +4,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-
 use super::companion::Keeper;
 use super::duty::Duty;
 use super::host::Host;
@@ -17,7 +15,7 @@ use crate::ports::clock::Clock;
 use crate::ports::container::Precaution;
 use crate::ports::node::{
     CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, SnapshotRequest, StartOutcome,
-    StartedAlone, StopRequest, SwapRequest,
+    StartedAlone, StopOutcome, StopRequest, SwapRequest,
 };
 use crate::whose::disturbance;
 
@@ -185,15 +183,10 @@ pub(super) async fn carry_out(
             // A full disk is no reason to leave the node as it is.
             tracing::warn!(%run, %error, "cannot record that the undo has begun");
         }
-        let running = Mutex::new(None);
-        if let Err(why) = persist(limits, clock, "swap back", || swap_back(node, &duty, &running)).await {
+        if let Err(why) = take_back(node, leases, &mut duty, limits, clock).await {
             // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
             leases.yield_back(run);
             return DutyOutcome::Failed(why);
-        }
-        // If the container was running, this agent has just stopped it. If it was down, somebody else had left it so.
-        if let Some(running) = running.into_inner() {
-            duty.left = Some(node.look().await.unwrap_or(running));
         }
         let left = duty.left.clone();
         let noted = leases.note(run, duty.grace, |duty| {
@@ -260,7 +253,8 @@ async fn start_again(
         return DutyOutcome::BySomebodyElse;
     }
     let (mut left_down, mut started) = (None, None);
-    if duty.start && !is_safe_to_start(node, duty).await {
+    if duty.start && !is_safe_to_start(node, duty, limits, clock).await {
+        tracing::error!(%run, "the container stays down, because its start may wipe its data");
         leases.yield_back(run);
         return DutyOutcome::Withheld;
     }
@@ -302,19 +296,32 @@ async fn start_again(
 }
 
 /// Takes the precaution that the run has asked for, as far as a node can.
-async fn is_safe_to_start(node: &dyn Host, duty: &Duty) -> bool {
+async fn is_safe_to_start(node: &dyn Host, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
     let Some(precaution) = duty.turn.precaution.filter(|_| !duty.agreed) else {
         return true;
     };
-    if node.state().await.is_ok_and(|state| state.is_up()) || planted::is(Mistake::StartUnguarded) {
+    if planted::is(Mistake::StartUnguarded) {
         return true;
     }
     let request = SnapshotRequest {
         run: duty.run.clone(),
         datasets: vec![Dataset::Data],
     };
-    precaution != Precaution::Backup
-        && (node.snapshot(&request).await.is_ok() || precaution == Precaution::SpareSnapshot)
+    let is_safe = persist(limits, clock, "take a snapshot", || async {
+        if node.state().await?.is_up() {
+            return Ok(true);
+        }
+        if precaution == Precaution::Backup {
+            return Ok(false);
+        }
+        match node.snapshot(&request).await {
+            Err(error) if error.kind == NodeErrorKind::Engine => Err(error),
+            taken => Ok(taken
+                .inspect_err(|error| tracing::error!(%error, "cannot take a snapshot"))
+                .is_ok()),
+        }
+    });
+    is_safe.await == Ok(true) || precaution == Precaution::SpareSnapshot
 }
 
 enum Started {
@@ -357,19 +364,44 @@ async fn start_unless_stopped_by_another(
     Ok(now.map_or(Started::Unknown, Started::Now))
 }
 
-/// `running` gets the container that this has stopped, and keeps it if a later step fails and this is repeated.
-async fn swap_back(node: &dyn Host, duty: &Duty, running: &Mutex<Option<ContainerNow>>) -> Result<(), NodeError> {
-    let now = node.look().await?;
-    if now.state.is_up() {
-        *running.lock().await = Some(now);
+/// Stops the container and swaps its data back. If it was down already, somebody else has left it so, and `duty.left` stays.
+async fn take_back(
+    node: &dyn Host,
+    leases: &mut Leases,
+    duty: &mut Duty,
+    limits: &UndoLimits,
+    clock: &dyn Clock,
+) -> Result<(), String> {
+    let look = || persist(limits, clock, "swap back", || node.look());
+    let before = look().await?;
+    let has_stopped = AtomicBool::new(before.state.is_up());
+    if before.state.is_up() {
+        duty.left = Some(before);
+        // Whoever takes over after the death of this agent must know whose stop it was.
+        if let Err(error) = leases.note(&duty.run, duty.grace, |noted| noted.left.clone_from(&duty.left)) {
+            tracing::warn!(run = %duty.run, %error, "cannot record that the container is being stopped");
+        }
     }
-    node.stop(&StopRequest {
+    persist(limits, clock, "swap back", || swap_back(node, duty, &has_stopped)).await?;
+    if has_stopped.into_inner()
+        && let Ok(now) = look().await
+    {
+        duty.left = Some(now);
+    }
+    Ok(())
+}
+
+/// `has_stopped` stays set if a later step fails and this is repeated.
+async fn swap_back(node: &dyn Host, duty: &Duty, has_stopped: &AtomicBool) -> Result<(), NodeError> {
+    let request = StopRequest {
         run: duty.run.clone(),
         timeout: DISCARDED,
         lease: None,
         may_lack_quorum: true,
-    })
-    .await?;
+    };
+    if node.stop(&request).await? == StopOutcome::Stopped {
+        has_stopped.store(true, Ordering::Relaxed);
+    }
     if duty.swapped.is_empty() {
         return Ok(());
     }

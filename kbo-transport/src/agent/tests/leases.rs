@@ -251,31 +251,6 @@ async fn restored_data_on_trial_is_taken_back_even_from_a_running_container() {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
-async fn an_agent_starts_what_it_has_stopped_to_swap_back_whichever_look_fails() {
-    let mut left_down = vec![];
-    for looks in 0..12 {
-        let lab = Lab::new();
-        let node = lab.node();
-        stage_config(&lab, &node, "live").await;
-        node.stop(&lab.stop(50)).await.unwrap();
-        node.swap(&swap()).await.unwrap();
-        node.start().await.unwrap();
-        // Kafka crashes on the restored data, and the restart policy starts it again.
-        lab.engine.meddle(ContainerState::Stopped);
-        lab.engine.meddle(ContainerState::Running);
-        lab.engine.fail_a_look_after(looks);
-        drop(node);
-        lab.agents_ended().await;
-        assert_eq!(live_config(&lab), "live");
-        if !lab.engine.state().is_up() {
-            left_down.push(looks);
-        }
-    }
-    assert_eq!(left_down, [0; 0]);
-}
-
-#[tokio::test]
-#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_swap_that_was_cleaned_up_after_is_for_good() {
     let lab = Lab::new();
     let node = lab.node();

@@ -9,6 +9,7 @@ mod hostile;
 mod leases;
 mod operations;
 mod others;
+mod own_stops;
 mod shelf;
 mod streams;
 
