@@ -127,6 +127,7 @@ mistakes! {
     NothingRenewed: "the offsets of an old backup get no new period",
     WipedSnapshotDropped: "an agent removes the snapshot of a node that a start has wiped",
     StartUnguarded: "a node whose start is in doubt is started on the only copy of its records",
+    StartBesideRestored: "an agent starts its node on the old data while a controller runs on restored data",
 }
 
 impl From<Planted> for Mistake {

@@ -484,10 +484,14 @@ impl Host for FakeHost {
     }
 
     async fn controllers(&self) -> Vec<String> {
-        let world = self.world();
-        if !world.nodes[&self.name].is_only_broker() {
+        if !self.world().nodes[&self.name].is_only_broker() {
             return Vec::new();
         }
+        self.voters().await
+    }
+
+    async fn voters(&self) -> Vec<String> {
+        let world = self.world();
         let controllers = world.nodes.iter().filter(|(_, node)| node.role.is_controller());
         controllers.map(|(name, _)| name.to_string()).collect()
     }

@@ -64,8 +64,20 @@ impl World {
         self.check_mix(name, |other| other.container.is_up());
     }
 
-    /// Only what kbo has stopped may be started. Unlike the order, this also binds an agent that acts alone.
-    pub(super) fn check_whose(&mut self, name: &NodeName, now: Duration) {
+    /// An agent that acts alone is not bound by the order. But a controller on restored data would overwrite the old metadata.
+    pub(super) fn check_start_alone(&mut self, name: &NodeName, now: Duration) {
+        self.check_whose(name, now);
+        if self.nodes[name].is_kafka() {
+            // One that opens its port later cannot be told from one that has swapped back.
+            let is_prompt = |other: &NodeState| other.boots_in < Duration::from_secs(60);
+            self.check_mix(name, |other| {
+                other.role.is_controller() && other.listens(now) && is_prompt(other)
+            });
+        }
+    }
+
+    /// Only what kbo has stopped may be started.
+    fn check_whose(&mut self, name: &NodeName, now: Duration) {
         let node = &self.nodes[name];
         if !(node.stopped_by_kbo || node.fell || node.has_just_ended(now) || self.may_start) {
             self.violate(format!("{name} was started, which kbo had not stopped"));

@@ -1,6 +1,7 @@
 //! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
 use super::companion::Keeper;
+use super::holdouts::Holdouts;
 use super::host::Host;
 use super::session::Agent;
 use super::undo::{self, DutyOutcome};
@@ -23,6 +24,7 @@ impl<H: Host> Agent<H> {
             let failure = self.given_up.get(&duty.run).cloned();
             LeftUndone {
                 on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && failure.is_none(),
+                with_controllers: duty.turn.with_controllers && undo::has_to_settle(&self.node, &duty),
                 run: duty.run,
                 owner: duty.owner,
                 error: failure.or_else(|| Some(LeftUndone::ONLY_ASKED.to_owned())),
@@ -52,7 +54,9 @@ impl<H: Host> Agent<H> {
             .filter(|duty| adopted.contains(&duty.run))
         {
             tracing::warn!(run = %duty.run, ?duty, "undoing a dead run");
-            let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &self.times.undo, &*self.clock).await;
+            // Nobody has watched the controllers since that run died. The client has reached them, and they undo it at the same time.
+            let (holdouts, limits) = (Holdouts::none(), &self.times.undo);
+            let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &holdouts, limits, &*self.clock).await;
             let keeper = Keeper {
                 node: &self.node,
                 duty: &duty,
@@ -87,6 +91,7 @@ impl<H: Host> Agent<H> {
                 error,
                 left_down,
                 on_trial: false,
+                with_controllers: false,
             });
         }
         Ok(undone)

@@ -76,6 +76,11 @@ impl Duty {
         }
     }
 
+    /// Whether the container has to stop for the undo, because it has data of the run or may have read them.
+    pub(super) fn is_on_trial(&self) -> bool {
+        !self.agreed && (!self.swapped.is_empty() || self.turn.on_trial && self.start)
+    }
+
     /// Whether there is more to undo than a work folder.
     ///
     /// While the container has to be started again, or runs on data that may be swapped back, the run's window is open.

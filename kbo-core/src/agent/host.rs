@@ -39,6 +39,12 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     /// controller.
     async fn controllers(&self) -> Vec<String>;
 
+    /// The same, also for a controller.
+    #[doc(hidden)]
+    async fn voters(&self) -> Vec<String> {
+        self.controllers().await
+    }
+
     /// The addresses that accept a connection now. An address that only resolves inside the container is never among
     /// them.
     async fn reachable(&self, addresses: &[String]) -> Vec<String>;

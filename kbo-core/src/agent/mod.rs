@@ -30,6 +30,7 @@
 mod companion;
 mod dead;
 mod duty;
+mod holdouts;
 mod host;
 mod leases;
 mod notes;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::companion::Keeper;
 use super::duty::Duty;
+use super::holdouts::Holdouts;
 use super::host::Host;
 use super::leases::Leases;
 use crate::ids::RunId;
@@ -24,7 +25,7 @@ use crate::whose::disturbance;
 pub struct UndoLimits {
     /// How long a broker waits for its controllers before it starts without them.
     pub controllers: Duration,
-    /// How long a broker that has swapped back waits before it starts, so that the other nodes can swap back too.
+    /// How long a node that has swapped back waits before it starts, so that the other nodes can swap back too.
     pub settle: Duration,
     /// How long a failing step is retried.
     pub retry: Duration,
@@ -52,7 +53,18 @@ const DISCARDED: Duration = Duration::from_secs(10);
 /// Waits for the grace period of each duty, then carries out those that nobody has taken over.
 pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimits, clock: &dyn Clock) {
     for duty in leases.duties() {
-        if undo_one(node, leases, &duty, limits, clock).await {
+        let is_watched = duty.turn.with_controllers && has_to_settle(node, &duty);
+        let holdouts = if is_watched {
+            Holdouts::unknown()
+        } else {
+            Holdouts::none()
+        };
+        let is_over = tokio::select! {
+            biased;
+            never = holdouts.watch(node, duty.grace, limits, clock), if is_watched => match never {},
+            is_over = undo_one(node, leases, &duty, &holdouts, limits, clock) => is_over,
+        };
+        if is_over {
             leases.drop_run(&duty.run);
         }
     }
@@ -110,7 +122,14 @@ async fn is_kept_for(time: Duration, leases: &Leases, run: &RunId, limits: &Undo
 }
 
 /// Returns whether the duty is over, because it is done or somebody else has taken it.
-async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+async fn undo_one(
+    node: &dyn Host,
+    leases: &mut Leases,
+    duty: &Duty,
+    holdouts: &Holdouts,
+    limits: &UndoLimits,
+    clock: &dyn Clock,
+) -> bool {
     let run = &duty.run;
     tracing::warn!(%run, ?duty, "lost the client; waiting for somebody to take over");
     if !planted::is(Planted::NoGrace) && !is_kept_for(duty.grace, leases, run, limits, clock).await {
@@ -129,7 +148,7 @@ async fn undo_one(node: &dyn Host, leases: &mut Leases, duty: &Duty, limits: &Un
         keeper.keep_up(leases, started).await;
         return !leases.is_ours(run);
     }
-    let carried = carry_out(node, leases, duty, limits, clock).await;
+    let carried = carry_out(node, leases, duty, holdouts, limits, clock).await;
     match keeper.keep_up(leases, carried).await {
         DutyOutcome::Out { left_down, started } => {
             match left_down {
@@ -168,13 +187,14 @@ pub(super) async fn carry_out(
     node: &dyn Host,
     leases: &mut Leases,
     duty: &Duty,
+    holdouts: &Holdouts,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> DutyOutcome {
+    let has_to_settle = has_to_settle(node, duty);
     let mut duty = duty.clone();
     let run = &duty.run.clone();
-    let is_on_trial = !duty.swapped.is_empty() || duty.turn.on_trial && duty.start;
-    if is_on_trial && !duty.agreed && !planted::is(Planted::NotSwappedBackAlone) {
+    if duty.is_on_trial() && !planted::is(Planted::NotSwappedBackAlone) {
         if !leases.seize(run) {
             return DutyOutcome::BySomebodyElse;
         }
@@ -201,10 +221,9 @@ pub(super) async fn carry_out(
         if !leases.yield_back(run) {
             return DutyOutcome::BySomebodyElse;
         }
-        if duty.start && node.companion().is_none() && node.role().is_broker() {
-            // Controllers and leaders that answer now may be about to swap back as well.
-            clock.sleep(limits.settle).await;
-        }
+    }
+    if has_to_settle && let Err(outcome) = settle(leases, run, holdouts, limits, clock).await {
+        return outcome;
     }
     let started = start_again(node, leases, &duty, limits, clock).await;
     if !matches!(started, DutyOutcome::Out { .. }) {
@@ -231,6 +250,37 @@ pub(super) async fn carry_out(
         tracing::error!(%run, %error, "cannot remove the work folder");
     }
     started
+}
+
+/// Whether Kafka is to start on data that this agent or an earlier one swaps back.
+pub(super) fn has_to_settle(node: &dyn Host, duty: &Duty) -> bool {
+    let is_swapped_back = duty.is_on_trial() || duty.fired && !duty.agreed;
+    is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Mistake::StartBesideRestored)
+}
+
+/// Waits until the other nodes have had the time to swap back too, and no controller is known to run on restored data.
+async fn settle(
+    leases: &Leases,
+    run: &RunId,
+    holdouts: &Holdouts,
+    limits: &UndoLimits,
+    clock: &dyn Clock,
+) -> Result<(), DutyOutcome> {
+    let until = clock.monotonic() + limits.controllers;
+    let mut pause = limits.settle;
+    while is_kept_for(pause, leases, run, limits, clock).await {
+        let running = holdouts.now().await;
+        if running.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
+        if clock.monotonic() > until {
+            let why = "a controller may still run on the restored data; run `kbo recover`";
+            tracing::error!(%run, ?running, "the container stays down, because {why}");
+            return Err(DutyOutcome::Failed(why.to_owned()));
+        }
+        pause = limits.poll;
+    }
+    Err(DutyOutcome::BySomebodyElse)
 }
 
 /// Starts the container if required, once its controllers are up.

@@ -115,7 +115,7 @@ impl Plan {
         Turn {
             delay: kafka + HEAD_START * place,
             on_trial: self.starts_on_trial(name),
-            precaution: None,
+            ..Turn::default()
         }
     }
 }

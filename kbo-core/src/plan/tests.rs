@@ -85,7 +85,7 @@ fn a_companion_with_restored_data_starts_on_trial_and_those_after_it_start_late(
     let turn = |seconds, on_trial| Turn {
         delay: Duration::from_secs(seconds),
         on_trial,
-        precaution: None,
+        ..Turn::default()
     };
     assert_eq!(
         members.each_ref().map(|name| plan.turn(name)),

@@ -109,6 +109,9 @@ pub struct Turn {
     pub on_trial: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) precaution: Option<Precaution>,
+    /// Whether the run exchanges the log dirs of all controllers, which then have to go back before this node starts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) with_controllers: bool,
 }
 
 /// What has to exist before a node is started that may wipe its data.

@@ -132,6 +132,9 @@ pub struct LeftUndone {
     /// Whether the container still runs on data of that run. It has to stop for the undo.
     #[serde(default)]
     pub on_trial: bool,
+    /// Whether the run has replaced the controllers' metadata too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) with_controllers: bool,
 }
 
 impl LeftUndone {

@@ -74,7 +74,7 @@ impl NodeContainer for FakeHost {
             _ => return Ok(StartOutcome::AlreadyRunning),
         }
         match self.alone.load(Ordering::Relaxed) {
-            true => world.check_whose(&self.name, now),
+            true => world.check_start_alone(&self.name, now),
             false => world.check_start(&self.name, now),
         }
         if self.node(&mut world).between.is_some() {

@@ -54,6 +54,25 @@ impl Scenario {
             }
             Mistake::WipedSnapshotDropped => return Self::wiping(seed),
             Mistake::StartUnguarded => return Self::doubting(seed),
+            Mistake::StartBesideRestored => {
+                // The fourth start is that of the broker. One controller then loses its agent too, and runs on.
+                let moment = |who, what| (When::Nth(At::Start, 3), Fault { who, what });
+                let troubles = vec![
+                    moment(Who::Node(3), FaultKind::AgentsKilled),
+                    moment(Who::OfTheOperation, FaultKind::CentreDies),
+                ];
+                return Self {
+                    shape: Shape::new(3, 0, 1),
+                    acts: vec![
+                        Act::quiet(BACKUP, 60),
+                        Act {
+                            troubles,
+                            ..Act::quiet(RESTORE, 30)
+                        },
+                    ],
+                    ..Self::of(seed)
+                };
+            }
             Mistake::UndoneBehindCompanions => {
                 // The third start is that of the database, so the application runs already.
                 let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);

@@ -62,6 +62,11 @@ impl NodeKafkaConfig {
         if self.is_controller {
             return Vec::new();
         }
+        self.controllers()
+    }
+
+    /// Addresses of all controllers that the configuration names.
+    pub(crate) fn controllers(&self) -> Vec<String> {
         if self.voters.is_empty() {
             return self
                 .bootstrap_servers

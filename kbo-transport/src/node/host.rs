@@ -15,12 +15,28 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LocalNode, blocking};
+use crate::kafka::NodeKafkaConfig;
 
 /// Time limit for connecting to a controller's port.
 const ACCEPT: Duration = Duration::from_secs(2);
 /// How long start scripts are waited for. A recovery waits a minute for this agent.
 const SCRIPTS: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_millis(200);
+
+impl LocalNode {
+    async fn addresses(&self, select: fn(&NodeKafkaConfig) -> Vec<String>) -> Vec<String> {
+        if self.is_companion() {
+            return Vec::new();
+        }
+        match self.kafka_now().await {
+            Ok((config, ..)) => select(&config),
+            Err(error) => {
+                tracing::warn!(%error, "the controllers' addresses are unknown");
+                Vec::new()
+            }
+        }
+    }
+}
 
 #[async_trait]
 impl Host for LocalNode {
@@ -56,16 +72,11 @@ impl Host for LocalNode {
     /// From `controller.quorum.voters`, otherwise `controller.quorum.bootstrap.servers`. Empty if the configuration
     /// cannot be read.
     async fn controllers(&self) -> Vec<String> {
-        if self.is_companion() {
-            return Vec::new();
-        }
-        match self.kafka_now().await {
-            Ok((config, ..)) => config.quorum(),
-            Err(error) => {
-                tracing::warn!(%error, "the controllers' addresses are unknown");
-                Vec::new()
-            }
-        }
+        self.addresses(NodeKafkaConfig::quorum).await
+    }
+
+    async fn voters(&self) -> Vec<String> {
+        self.addresses(NodeKafkaConfig::controllers).await
     }
 
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {

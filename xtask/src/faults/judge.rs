@@ -40,7 +40,11 @@ pub(super) struct Seen {
 pub(super) fn judge(stage: &mut Stage, cell: &Cell, before: &Before, seen: &Seen) -> Result<String> {
     // What a fault ends after kbo has brought it back is not kbo's outage.
     let foreign = (cell.fault.ends_kafka && !cell.phase.owes_a_start()).then(|| stage.node.clone());
-    let mut after = outage(seen, foreign.as_deref())?;
+    let mut after = if cell.fault.awaits_recovery {
+        format!("down until the recovery: {}", seen.down.join(", "))
+    } else {
+        outage(seen, foreign.as_deref())?
+    };
     status(stage, seen)?;
     let recovered = recover(stage)?;
     (cell.fault.mended)(stage)?;

@@ -23,6 +23,8 @@ pub(super) struct Fault {
     pub(super) held: bool,
     /// Whether the fault itself takes the affected broker down.
     pub(super) ends_kafka: bool,
+    /// Whether nodes have to stay down until `kbo recover`, because their start would lose records.
+    pub(super) awaits_recovery: bool,
     /// Prepares the fault before the run starts.
     pub(super) prepare: fn(&Stage) -> Result<()>,
     /// Injects the fault.
@@ -100,6 +102,7 @@ const NONE: Fault = Fault {
     env: None,
     held: false,
     ends_kafka: false,
+    awaits_recovery: false,
     prepare: |_| Ok(()),
     plant: |_, _| Ok(()),
     lift: |_| Ok(()),
@@ -115,6 +118,24 @@ pub(super) const FAULTS: &[Fault] = &[
         what: "kbo killed (SIGKILL)",
         phases: ALL,
         plant: |_, run| run.signal("-KILL"),
+        ..NONE
+    },
+    Fault {
+        name: "centre-and-agent-killed",
+        what: "kbo and a controller's agent killed (SIGKILL), a minute before the recovery",
+        phases: &["proving"],
+        held: true,
+        awaits_recovery: true,
+        plant: |stage, run| {
+            nodes::signal_agents(&stage.world.lab, "kafka-controller-3", "-KILL")?;
+            run.signal("-KILL")?;
+            // The other agents would have started their nodes by then.
+            std::thread::sleep(Duration::from_secs(60));
+            match stage.down().len() {
+                5 => Ok(()),
+                down => bail!("{down} nodes are down, and not the five beside the controller with restored data"),
+            }
+        },
         ..NONE
     },
     Fault {

@@ -252,7 +252,7 @@ fn befall(stage: &mut Stage, cell: &Cell) -> Result<(Before, Seen)> {
     let ended = planted.context("cannot inject the fault").and_then(|()| run.end());
     let down = stage.down();
     let alone = match &ended {
-        Ok(ran) if ran.code().is_none() && !down.is_empty() => {
+        Ok(ran) if ran.code().is_none() && !down.is_empty() && !cell.fault.awaits_recovery => {
             let begun = Instant::now();
             stage.is_up_within(ALONE).then(|| begun.elapsed())
         }

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use super::{Facts, Orchestrator, Prepared};
 use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
-use crate::inventory::Node;
+use crate::inventory::{Dataset, Node};
 use crate::journal::Entry;
 use crate::machine::Operation;
 use crate::manifest::Window;
@@ -408,11 +408,22 @@ impl<'a> Run<'a> {
         matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
     }
 
+    /// Whether all controllers get other log dirs.
+    fn replaces_metadata(&self) -> bool {
+        let is_swapped = |name: &NodeName| {
+            let mut steps = self.plan.steps();
+            steps.any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == name && datasets.contains(&Dataset::Data)))
+        };
+        let controllers = self.o.cluster.select(|node| node.role.is_controller());
+        self.plan.topics.is_none() && controllers.iter().all(|node| is_swapped(&node.name))
+    }
+
     /// A stop that is meant to last takes no lease.
     pub(crate) fn lease(&self, name: &NodeName) -> Option<Lease> {
         let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
         let mut turn = self.plan.turn(name);
         turn.precaution = self.plan.safeguard.precaution(name);
+        turn.with_controllers = self.replaces_metadata();
         if !self.must_save() {
             turn.note_backup();
         }

@@ -41,6 +41,21 @@ impl Answers {
         self.unclaimed.values().any(|error| error.kind == NodeErrorKind::Taken)
     }
 
+    /// Why no node may undo anything now.
+    fn obstacle(&self, is_controller: impl Fn(&NodeName) -> bool) -> Option<String> {
+        if self.is_in_use() {
+            // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
+            return Some("a run of another machine is using the cluster; try again when it has ended".to_owned());
+        }
+        let silent = self.unclaimed.keys().find(|name| is_controller(name))?;
+        self.left.iter().any(|(_, left)| left.with_controllers).then(|| {
+            format!(
+                "the controller {silent} does not answer, and may still run on the data of that run: bring it back, or switch it off \
+                 and remove it from kbo.toml"
+            )
+        })
+    }
+
     /// Adds what nodes had left before and no longer tell of. It is undone only where the node has answered.
     fn since(mut self, earlier: Vec<LeftOnNode>) -> Self {
         for (name, mut left) in earlier {
@@ -62,6 +77,7 @@ impl Orchestrator {
     /// journals.
     ///
     /// Nodes that are unreachable are skipped, and while somebody else uses one, nothing is undone. Preflight reports both.
+    /// A restore is not undone without an answer from each controller.
     /// If a controller would have to stop while brokers run, nothing is undone. The result then has nodes
     /// [on trial](LeftUndone::on_trial), and needs a [recovery](Self::recover).
     pub fn settle(&self) -> BoxFuture<'_, Vec<LeftOnNode>> {
@@ -72,20 +88,18 @@ impl Orchestrator {
     async fn settle_but(&self, unsound: &[RunId]) -> Answers {
         let claim = self.asks_of_the_dead(unsound).await;
         let mut answers = self.claim_of_the_dead(&claim).await;
-        let is_in_use = answers.is_in_use();
+        let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
+        let obstacle = answers.obstacle(is_controller);
         let left = &mut answers.left;
-        if is_in_use {
-            // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
-            let text = "a run of another machine is using the cluster; try again when it has ended";
+        if let Some(obstacle) = &obstacle {
             for (_, left) in &mut *left {
-                left.waits_because(text);
+                left.waits_because(obstacle);
                 left.on_trial = false;
             }
         }
-        if is_in_use || left.is_empty() {
+        if obstacle.is_some() || left.is_empty() {
             return answers;
         }
-        let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
         let stops_controller = left.iter().any(|(name, left)| left.on_trial && is_controller(name))
             && !planted::is(Planted::ControllersStopForTheDead);
         let states = match stops_controller {

@@ -291,6 +291,7 @@ mod tests {
             error: error.map(str::to_owned),
             left_down: None,
             on_trial: false,
+            with_controllers: false,
         };
         (node.parse().unwrap(), left)
     }

@@ -1,5 +1,7 @@
 //! The environment of a simulation: the cluster, the wires, and the faults that affect them.
 
+mod restarts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,6 +39,8 @@ struct Premises {
     board: Board,
     wires: Vec<Weak<Wire>>,
     away_until: Duration,
+    /// The end of its last reboot.
+    off_until: Duration,
     group: Group,
 }
 
@@ -465,32 +469,6 @@ impl Stage {
     fn meddle(&self, node: &NodeName, what: &'static str) {
         self.was_meddled.store(true, Ordering::Relaxed);
         locked(&self.meddled).insert(node.clone(), what);
-    }
-
-    /// All processes on the node die. Its container restarts according to its restart policy.
-    fn reboot(self: &Arc<Self>, node: &NodeName, time: Duration) {
-        self.meddle(node, "its machine has rebooted");
-        self.away(node, self.clock().elapsed() + time);
-        self.tasks.kill(self.group_of(node));
-        self.each_wire(node, |wire| wire.mute(self));
-        self.cluster.with(node.as_str(), |node| {
-            (node.is_kept_in_memory, node.has_rebooted) = (false, true)
-        });
-        self.engine_restarts(node, time);
-    }
-
-    /// The engine stops its containers, and starts them after this time as their restart policies say.
-    fn engine_restarts(self: &Arc<Self>, node: &NodeName, time: Duration) {
-        self.cluster.engine_stops(node.as_str());
-        let (stage, node, clock) = (Arc::clone(self), node.clone(), self.clock());
-        self.tasks.spawn(NATURE, async move {
-            clock.sleep(time).await;
-
-            stage.meddle(&node, "its engine has started it");
-            // Nobody intends the end of what has been started in between, either.
-            stage.cluster.engine_stops(node.as_str());
-            stage.cluster.engine_restarts(node.as_str());
-        });
     }
 
     /// A node that was down does not count as meddled with: kbo can tell what happened, so it has to report it.
