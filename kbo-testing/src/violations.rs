@@ -67,7 +67,8 @@ impl World {
     /// An agent that acts alone is not bound by the order. But a controller on restored data would overwrite the old metadata.
     pub(super) fn check_start_alone(&mut self, name: &NodeName, now: Duration) {
         self.check_whose(name, now);
-        if self.nodes[name].is_kafka() {
+        // The restore of a topic leaves the metadata alone.
+        if self.nodes[name].is_kafka() && self.topics.is_none() {
             // One that opens its port later cannot be told from one that has swapped back.
             let is_prompt = |other: &NodeState| other.boots_in < Duration::from_secs(60);
             self.check_mix(name, |other| {

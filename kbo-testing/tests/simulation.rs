@@ -306,11 +306,12 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
 
 const RESTORE: Job = Job::Restore { keep: false };
 
-/// The centre of a restore dies, and so does the agent of the only controller, which runs on restored data. The brokers
-/// come back on their own. Then another centre recovers.
+/// The centre of a restore dies, and so do the agents of the only controller and of b1, which run on restored data. Then another
+/// centre recovers.
 fn with_a_controller_on_trial(more: Option<(When, Fault)>) -> Scenario {
-    let strikes = |who, what| (When::Nth(Operation::Start, 1), Fault { who, what });
+    let strikes = |who, what| (When::Nth(Operation::Start, 2), Fault { who, what });
     let mut troubles = vec![
+        strikes(Who::Node(0), FaultKind::AgentsKilled),
         strikes(CONTROLLER, FaultKind::AgentsKilled),
         strikes(Who::OfTheOperation, FaultKind::CentreDies),
     ];
@@ -350,7 +351,7 @@ fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_c
         let at = played.trace.iter().position(|line| line.ends_with(what));
         at.unwrap_or_else(|| panic!("{what}: {}", played.trace.join("\n")))
     };
-    assert!(at("b1 is started alone") < at("beside: Recover"));
+    assert!(at("beside: Recover") < at("b1 is swapped back"));
     assert!(at("beside: Recover") < at("x1 is swapped back"));
     #[cfg(feature = "planted")]
     {

@@ -480,8 +480,7 @@ impl Cluster {
                     return Err(Error::new(Outcome::Interrupted, text).hint(hint));
                 }
             };
-            // What a controller has to stop for is left to a recovery, which restarts the brokers.
-            let needs_recovery = left.iter().any(|(_, left)| left.on_trial);
+            let needs_recovery = left.iter().any(|(_, left)| left.needs_recovery());
             for (node, left) in left {
                 self.tell(Event::Settled { node, left });
             }
@@ -507,7 +506,7 @@ impl Cluster {
                 Accepts::NodesDown | Accepts::Unfinished => Ok(()),
             };
         }
-        let is_on_trial = recovery.details.undone.iter().any(|(_, left)| left.on_trial);
+        let is_on_trial = recovery.details.undone.iter().any(|(_, left)| left.needs_recovery());
         if accepts == Accepts::Unfinished && !is_on_trial && !orchestrator.is_half_restored().await? {
             self.tell(Event::NotRecovered);
             return Ok(());

@@ -24,7 +24,7 @@ impl<H: Host> Agent<H> {
             let failure = self.given_up.get(&duty.run).cloned();
             LeftUndone {
                 on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && failure.is_none(),
-                with_controllers: duty.turn.with_controllers && undo::has_to_settle(&self.node, &duty),
+                with_controllers: undo::awaits_controllers(&self.node, &duty) && failure.is_none(),
                 run: duty.run,
                 owner: duty.owner,
                 error: failure.or_else(|| Some(LeftUndone::ONLY_ASKED.to_owned())),
@@ -32,6 +32,15 @@ impl<H: Host> Agent<H> {
             }
         });
         Ok(told.collect())
+    }
+
+    /// Whether a dead run has to be undone together with the controllers.
+    ///
+    /// # Errors
+    /// Fails if the leases cannot be read.
+    pub(super) fn has_dead_restore(&self) -> Result<bool, NodeError> {
+        let dead = self.leases.dead(&self.claimant(None))?;
+        Ok(dead.iter().any(|(_, duty)| undo::awaits_controllers(&self.node, duty)))
     }
 
     /// Undoes what dead runs have left here.
@@ -54,7 +63,7 @@ impl<H: Host> Agent<H> {
             .filter(|duty| adopted.contains(&duty.run))
         {
             tracing::warn!(run = %duty.run, ?duty, "undoing a dead run");
-            // Nobody has watched the controllers since that run died. The client has reached them, and they undo it at the same time.
+            // Nobody has watched the controllers since that run died. The client has reached their engines, and asks all nodes at once.
             let (holdouts, limits) = (Holdouts::none(), &self.times.undo);
             let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &holdouts, limits, &*self.clock).await;
             let keeper = Keeper {

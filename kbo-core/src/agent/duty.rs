@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::RunId;
 use crate::inventory::Dataset;
+use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerNow, Owner, StartedAlone, Turn};
 
 /// The work that a node owes to one run. It is the content of a lease.
@@ -48,6 +49,14 @@ pub struct Duty {
     /// How it comes back.
     #[serde(default, skip_serializing_if = "Turn::is_default")]
     pub turn: Turn,
+    /// In a restore that replaces the metadata: the addresses of all controllers, if this node could reach those that ran.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voters: Vec<String>,
+    /// Whether an agent has begun to swap back without its client, and no client has started the container since.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub taken_back: bool,
 }
 
 /// Default for leases of kbo 0.1.0, which lack this value.
@@ -73,7 +82,55 @@ impl Duty {
             alone: None,
             claiming: false,
             turn: Turn::default(),
+            voters: Vec::new(),
+            taken_back: false,
         }
+    }
+
+    /// Adds what another agent owed to the same run.
+    pub(super) fn inherit(&mut self, other: Self) {
+        // Each field is named, so that a new one cannot be forgotten.
+        let Self {
+            run: _,
+            claiming: _,
+            start,
+            stopping,
+            swapped,
+            grace,
+            wait_for,
+            owner,
+            agreed,
+            stop_within,
+            left,
+            fired,
+            alone,
+            turn,
+            voters,
+            taken_back,
+        } = other;
+        self.start |= start;
+        if stopping && !planted::is(Planted::StopOfTheDeadForgotten) {
+            (self.stopping, self.stop_within) = (true, stop_within);
+        }
+        self.agreed |= agreed;
+        self.fired |= fired;
+        self.taken_back |= taken_back;
+        self.swapped.extend(swapped);
+        self.swapped.sort();
+        self.swapped.dedup();
+        if self.wait_for.is_empty() {
+            self.wait_for = wait_for;
+        }
+        if self.voters.is_empty() {
+            self.voters = voters;
+        }
+        if self.turn.is_default() {
+            self.turn = turn;
+        }
+        self.grace = self.grace.max(grace);
+        self.left = self.left.take().or(left);
+        self.alone = self.alone.take().or(alone);
+        self.owner = owner.or(self.owner.take());
     }
 
     /// Whether the container has to stop for the undo, because it has data of the run or may have read them.

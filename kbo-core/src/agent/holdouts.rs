@@ -1,21 +1,25 @@
 //! The controllers beside which a node must not start on the data that its agent has swapped back.
 //!
 //! A controller that still runs on restored data can win the next election, and the others then truncate their old metadata to match its
-//! own. Brokers drop the topics that it does not know. Agents cannot ask each other, but no node swaps back without a stop. So a controller
-//! that has accepted connections ever since the client was lost still has the restored data.
+//! own. Brokers drop the topics that it does not know. Agents cannot ask each other, but none swaps back without a stop and a pause. So a
+//! controller that has accepted connections ever since the grace period is taken to have the restored data.
 //!
-//! This misses a controller whose address the agent cannot reach, and one that returns on restored data after it was seen down.
+//! If kbo itself has swapped that controller back, the node stays down needlessly. A controller that returns on restored data only after
+//! the grace period is missed.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tokio::sync::Mutex;
 
+use super::duty::Duty;
 use super::host::Host;
 use super::undo::UndoLimits;
 use crate::ports::clock::Clock;
 
-/// Their addresses; `None` until the first look.
+/// Their addresses; `None` while they are unknown.
 pub(super) struct Holdouts(Mutex<Option<Vec<String>>>);
 
 impl Holdouts {
@@ -35,20 +39,31 @@ impl Holdouts {
     pub(super) async fn watch(
         &self,
         node: &dyn Host,
-        grace: Duration,
+        duty: &Duty,
         limits: &UndoLimits,
         clock: &dyn Clock,
     ) -> Infallible {
-        // Until then, a controller that comes up was started by the run. Later it may be one that has swapped back before this node.
-        let booted = clock.monotonic() + limits.settle.max(grace / 2);
-        let (mut unseen, mut running) = (node.voters().await, vec![]);
-        while !unseen.is_empty() || !running.is_empty() {
-            running = node.reachable(&[running.as_slice(), &unseen].concat()).await;
-            unseen.retain(|voter| !running.contains(voter) && clock.monotonic() < booted);
-            *self.0.lock().await = Some(running.clone());
+        // Until then, a controller that comes up has restored data. Later it may be one that has swapped back before this node.
+        let booted = clock.monotonic() + limits.settle.max(duty.grace);
+        let mut watched = duty.voters.clone();
+        let mut last_seen = BTreeMap::<String, Duration>::new();
+        while !watched.is_empty() {
+            let now = clock.monotonic();
+            last_seen.extend(node.reachable(&watched).await.into_iter().map(|voter| (voter, now)));
+            last_seen.retain(|_, seen| now < *seen + limits.settle / 2);
+            watched.retain(|voter| now < booted || last_seen.contains_key(voter));
+            *self.0.lock().await = Some(last_seen.keys().cloned().collect());
             clock.sleep(limits.poll).await;
         }
-        *self.0.lock().await = Some(vec![]);
         std::future::pending().await
     }
+}
+
+/// The addresses to watch later. There are none unless as many controllers answer as are `running`: the others would always look stopped.
+pub(super) async fn observable_voters(node: &dyn Host, running: usize) -> Vec<String> {
+    let voters = node.voters().await;
+    let tries: FuturesUnordered<_> = voters.chunks(1).map(|voter| node.reachable(voter)).collect();
+    // The name of a stopped controller may take seconds to fail, so this does not wait for more answers than it needs.
+    let reached = tries.flat_map(stream::iter).take(running).count().await;
+    if reached == running { voters } else { vec![] }
 }

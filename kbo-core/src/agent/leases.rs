@@ -264,33 +264,7 @@ impl Leases {
         };
         let was_there = duty.is_some();
         if let Some(duty) = duty {
-            let noted = self.note(&found.run, duty.grace, |ours| {
-                ours.start |= duty.start;
-                if duty.stopping && !planted::is(Planted::StopOfTheDeadForgotten) {
-                    (ours.stopping, ours.stop_within) = (true, duty.stop_within);
-                }
-                ours.agreed |= duty.agreed;
-                ours.fired |= duty.fired;
-                ours.swapped.extend(&duty.swapped);
-                ours.swapped.sort();
-                ours.swapped.dedup();
-                if ours.wait_for.is_empty() {
-                    ours.wait_for = duty.wait_for;
-                }
-                ours.grace = ours.grace.max(duty.grace);
-                if ours.left.is_none() {
-                    ours.left = duty.left;
-                }
-                if ours.turn.is_default() {
-                    ours.turn = duty.turn;
-                }
-                if ours.alone.is_none() {
-                    ours.alone = duty.alone;
-                }
-                if duty.owner.is_some() {
-                    ours.owner = duty.owner;
-                }
-            });
+            let noted = self.note(&found.run, duty.grace, |ours| ours.inherit(duty));
             if let Err(error) = noted {
                 // If the disk is full, the lease stays with its previous holder. Otherwise nobody would undo the run.
                 let _ = self.shelf.rename(&mine, found);

@@ -126,6 +126,7 @@ impl<H: Host> Agent<H> {
         // still be reverted: if the client vanishes now, the container has to run again on the previous data.
         self.leases.note_all(|duty| {
             duty.turn.on_trial &= !is_undoing;
+            duty.taken_back = false;
             duty.turn.note_backup();
             duty.start &= !duty.swapped.is_empty() || duty.turn.on_trial;
             if left.is_some() {

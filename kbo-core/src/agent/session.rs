@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::duty::Duty;
+use super::holdouts::observable_voters;
 use super::host::Host;
 use super::leases::{Claimant, Leases, Taken};
 use super::standing::Standing;
@@ -314,7 +315,9 @@ impl<H: Host> Agent<H> {
                 self.leases.note(&duty.run, duty.grace, |duty| duty.agreed = false)?;
             }
         }
-        let undone = match claim.leaves_dead {
+        // The undo of another run may concern only this node, and has not looked at the controllers.
+        let leaves_dead = claim.leaves_dead || claim.undoing && self.has_dead_restore()?;
+        let undone = match leaves_dead {
             true => self.tell_dead().await?,
             false => self.undo_dead().await?,
         };
@@ -324,7 +327,15 @@ impl<H: Host> Agent<H> {
         };
         report.fired = claim.run.as_ref().is_some_and(|run| self.leases.has_fired(run));
         if let Some(run) = claim.run.as_ref().filter(|_| !claim.undoing) {
-            self.shows(run, claim.grace.max(self.times.grace)).await?;
+            let (is_new, grace) = (!self.leases.is_ours(run), claim.grace.max(self.times.grace));
+            self.shows(run, grace).await?;
+            if is_new && claim.running_voters > 0 {
+                let voters = observable_voters(&self.node, claim.running_voters).await;
+                // Without them, the node stays down if it has to undo the run alone.
+                let _ = (self.leases.note(run, grace, |duty| duty.voters = voters)).inspect_err(
+                    |error| tracing::warn!(%run, %error, "cannot record the addresses of the controllers"),
+                );
+            }
         }
         report.started = self.started_alone(&claim).await?;
         report.holds = claim.run.as_ref().is_some_and(|run| self.renew(run, claim.undoing));

@@ -53,7 +53,7 @@ const DISCARDED: Duration = Duration::from_secs(10);
 /// Waits for the grace period of each duty, then carries out those that nobody has taken over.
 pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimits, clock: &dyn Clock) {
     for duty in leases.duties() {
-        let is_watched = duty.turn.with_controllers && has_to_settle(node, &duty);
+        let is_watched = awaits_controllers(node, &duty);
         let holdouts = if is_watched {
             Holdouts::unknown()
         } else {
@@ -61,7 +61,7 @@ pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimi
         };
         let is_over = tokio::select! {
             biased;
-            never = holdouts.watch(node, duty.grace, limits, clock), if is_watched => match never {},
+            never = holdouts.watch(node, &duty, limits, clock), if is_watched => match never {},
             is_over = undo_one(node, leases, &duty, &holdouts, limits, clock) => is_over,
         };
         if is_over {
@@ -199,7 +199,7 @@ pub(super) async fn carry_out(
             return DutyOutcome::BySomebodyElse;
         }
         // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
-        if let Err(error) = leases.note(run, duty.grace, |duty| duty.fired = true) {
+        if let Err(error) = leases.note(run, duty.grace, |duty| (duty.fired, duty.taken_back) = (true, true)) {
             // A full disk is no reason to leave the node as it is.
             tracing::warn!(%run, %error, "cannot record that the undo has begun");
         }
@@ -222,7 +222,7 @@ pub(super) async fn carry_out(
             return DutyOutcome::BySomebodyElse;
         }
     }
-    if has_to_settle && let Err(outcome) = settle(leases, run, holdouts, limits, clock).await {
+    if has_to_settle && let Err(outcome) = settle(leases, &duty, holdouts, limits, clock).await {
         return outcome;
     }
     let started = start_again(node, leases, &duty, limits, clock).await;
@@ -253,20 +253,27 @@ pub(super) async fn carry_out(
 }
 
 /// Whether Kafka is to start on data that this agent or an earlier one swaps back.
-pub(super) fn has_to_settle(node: &dyn Host, duty: &Duty) -> bool {
-    let is_swapped_back = duty.is_on_trial() || duty.fired && !duty.agreed;
+fn has_to_settle(node: &dyn Host, duty: &Duty) -> bool {
+    let is_swapped_back = duty.is_on_trial() || duty.taken_back;
     is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Mistake::StartBesideRestored)
+}
+
+/// Whether the controllers have to swap back before that start.
+pub(super) fn awaits_controllers(node: &dyn Host, duty: &Duty) -> bool {
+    duty.turn.with_controllers && has_to_settle(node, duty)
 }
 
 /// Waits until the other nodes have had the time to swap back too, and no controller is known to run on restored data.
 async fn settle(
     leases: &Leases,
-    run: &RunId,
+    duty: &Duty,
     holdouts: &Holdouts,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), DutyOutcome> {
-    let until = clock.monotonic() + limits.controllers;
+    let run = &duty.run;
+    // Another agent may notice the loss a minute later. To wait much longer would keep the recovery of another centre out.
+    let until = clock.monotonic() + duty.grace.max(limits.settle * 3);
     let mut pause = limits.settle;
     while is_kept_for(pause, leases, run, limits, clock).await {
         let running = holdouts.now().await;

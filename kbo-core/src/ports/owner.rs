@@ -85,6 +85,10 @@ pub struct Claim {
     /// Whether the node only reports what dead runs have left there, and does not undo it yet.
     #[serde(default)]
     pub leaves_dead: bool,
+    /// If the run replaces the metadata of all controllers: how many of them are running. Otherwise 0.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub running_voters: usize,
 }
 
 /// The answer to a claim.
@@ -140,6 +144,12 @@ pub struct LeftUndone {
 impl LeftUndone {
     /// The error of a node that has not tried the undo.
     pub(crate) const ONLY_ASKED: &str = "the node was only asked what is left";
+
+    /// Whether no run may begin before a recovery has succeeded. Its claim would make this node undo the restore without the others.
+    #[doc(hidden)]
+    pub fn needs_recovery(&self) -> bool {
+        self.on_trial || self.with_controllers
+    }
 
     /// Says why the node is not asked for the undo. If it has tried and failed, that cause stays.
     pub(crate) fn waits_because(&mut self, why: &str) {

@@ -17,10 +17,33 @@ const RESTORE: Job = Job::Restore { keep: false };
 const LONG: Duration = Duration::from_secs(400);
 
 impl Scenario {
+    /// The centre of a restore dies at one of its starts, and so do the agents of some nodes.
+    fn abandoned(seed: u64, shape: Shape, start: u64, agentless: &[usize], beside: Option<Beside>) -> Self {
+        let agents = agentless.iter().map(|node| (Who::Node(*node), FaultKind::AgentsKilled));
+        let faults = agents.chain([(Who::OfTheOperation, FaultKind::CentreDies)]);
+        let restore = Act {
+            troubles: faults
+                .map(|(who, what)| (When::Nth(At::Start, start), Fault { who, what }))
+                .collect(),
+            beside,
+            ..Act::quiet(RESTORE, 30)
+        };
+        Self {
+            shape,
+            acts: vec![Act::quiet(BACKUP, 60), restore],
+            ..Self::of(seed)
+        }
+    }
+
     /// The scenario in which a planted fault is sought.
     pub fn seeking(fault: impl Into<Mistake>, seed: u64) -> Self {
         use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
         let fault = match fault.into() {
+            Mistake::Planted(Planted::DeadAreLeft | Planted::ControllersStopForTheDead) => {
+                // The only controller and the first broker run on.
+                let (after, job) = (900, BACKUP);
+                return Self::abandoned(seed, Shape::new(0, 1, 3), 2, &[0, 3], Some(Beside { after, job }));
+            }
             Mistake::Planted(fault) => fault,
             Mistake::ProofIgnored | Mistake::NothingRenewed | Mistake::HeldTooLate | Mistake::ProducerIdsStay => {
                 return Self::proven(seed);
@@ -54,25 +77,8 @@ impl Scenario {
             }
             Mistake::WipedSnapshotDropped => return Self::wiping(seed),
             Mistake::StartUnguarded => return Self::doubting(seed),
-            Mistake::StartBesideRestored => {
-                // The fourth start is that of the broker. One controller then loses its agent too, and runs on.
-                let moment = |who, what| (When::Nth(At::Start, 3), Fault { who, what });
-                let troubles = vec![
-                    moment(Who::Node(3), FaultKind::AgentsKilled),
-                    moment(Who::OfTheOperation, FaultKind::CentreDies),
-                ];
-                return Self {
-                    shape: Shape::new(3, 0, 1),
-                    acts: vec![
-                        Act::quiet(BACKUP, 60),
-                        Act {
-                            troubles,
-                            ..Act::quiet(RESTORE, 30)
-                        },
-                    ],
-                    ..Self::of(seed)
-                };
-            }
+            // The fourth start is that of the broker. One controller then loses its agent too, and runs on.
+            Mistake::StartBesideRestored => return Self::abandoned(seed, Shape::new(3, 0, 1), 3, &[3], None),
             Mistake::UndoneBehindCompanions => {
                 // The third start is that of the database, so the application runs already.
                 let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);
@@ -122,8 +128,8 @@ impl Aim {
     /// `None` if random scenarios find the fault.
     fn acts(&mut self, fault: Planted, nodes: u64) -> Option<Vec<Act>> {
         use FaultKind::{
-            AgentsKilled, CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops,
-            OperatorStopsInView, RefusesToStart,
+            CentreDies, CentreFrozen, Interrupt, OperatorStartsAndStops, OperatorStops, OperatorStopsInView,
+            RefusesToStart,
         };
         let meddled = [(At::Snapshot, OperatorStartsAndStops), (At::Snapshot, CentreDies)];
         Some(match fault {
@@ -158,13 +164,6 @@ impl Aim {
                 vec![self.act(RESTORE, &[(At::Clean, OperatorStops), (At::Clean, CentreDies)])]
             }
             Planted::AgreementForgotten => vec![self.act(RESTORE, &[(At::EndLease, FaultKind::Away(LONG))])],
-            Planted::DeadAreLeft | Planted::ControllersStopForTheDead => vec![Act {
-                beside: Some(Beside {
-                    after: 900,
-                    job: BACKUP,
-                }),
-                ..self.act(RESTORE, &[(At::Start, AgentsKilled), (At::Start, CentreDies)])
-            }],
             // A node that is still down when its start comes would fail the run anyway.
             Planted::VoidSnapshotKept => vec![self.act(
                 BACKUP,

@@ -313,7 +313,7 @@ async fn undo_the_dead(orchestrator: &Orchestrator) -> Result<Vec<String>, Ended
     match orchestrator.needs_recovery().await {
         Ok(false) => {
             let left = orchestrator.settle().await;
-            if !left.iter().any(|(_, undone)| undone.on_trial) {
+            if !left.iter().any(|(_, undone)| undone.needs_recovery()) {
                 return Ok(left.iter().map(|(node, undone)| format!("{node}: {undone}")).collect());
             }
         }

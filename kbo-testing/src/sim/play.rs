@@ -328,7 +328,6 @@ async fn finish(
     stage.cluster.is_making(None);
     stage.mend();
     stage.clock().sleep(CALM).await;
-    stage.cluster.is_calm(true);
     let needs_repair = stage
         .cluster
         .world()
@@ -343,6 +342,8 @@ async fn finish(
         let recovered = commanded_beside(stage, 99, Job::Recover).await?;
         expected.recovered_beside(stage, recovered.as_ref(), needs_repair)?;
     }
+    // Until now, nodes may have undone dead runs without a journal, which they do all at once.
+    stage.cluster.is_calm(true);
     let (recovered, _) = commanded(stage, 100, &Act::quiet(Job::Recover, 0)).await?;
     if recovered.as_ref().is_some_and(|ended| ended.outcome == Outcome::Done) {
         // The runs that follow would clean up, too.
@@ -352,6 +353,8 @@ async fn finish(
         ledger.note(stage, Job::Recover, recovered.as_ref());
     }
     let has_clients = (stage.cluster.world().topics.as_ref()).is_some_and(|topics| !topics.acknowledged.is_empty());
+    // A node that a recovery has left out comes back before the others, and may copy their restored records.
+    let has_clients = has_clients || acts.iter().any(|act| act.job == Job::RecoverWithoutFirst);
     let told = match recovered {
         // A person has to choose between the records of a deleted topic and those that clients have written since.
         Some(ended)

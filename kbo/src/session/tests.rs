@@ -1,5 +1,6 @@
 //! Sessions over an in-memory cluster and store: what each lock permits.
 
+mod dead_restore;
 mod discovered;
 mod doubts;
 mod names;

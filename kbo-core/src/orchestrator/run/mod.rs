@@ -408,14 +408,24 @@ impl<'a> Run<'a> {
         matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
     }
 
-    /// Whether all controllers get other log dirs.
-    fn replaces_metadata(&self) -> bool {
+    /// The controllers, if all of them get other log dirs.
+    fn replaced_voters(&self) -> Vec<&Node> {
         let is_swapped = |name: &NodeName| {
             let mut steps = self.plan.steps();
             steps.any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == name && datasets.contains(&Dataset::Data)))
         };
         let controllers = self.o.cluster.select(|node| node.role.is_controller());
-        self.plan.topics.is_none() && controllers.iter().all(|node| is_swapped(&node.name))
+        let are_replaced = self.plan.topics.is_none() && controllers.iter().all(|node| is_swapped(&node.name));
+        if are_replaced { controllers } else { vec![] }
+    }
+
+    /// How many controllers an agent has to reach now. A node alone has nobody to wait for.
+    fn voters_to_watch(&self) -> usize {
+        if self.o.cluster.select(|_| true).len() == 1 {
+            return 0;
+        }
+        let voters = self.replaced_voters().into_iter();
+        voters.filter(|voter| self.facts.was_up(&voter.name)).count()
     }
 
     /// A stop that is meant to last takes no lease.
@@ -423,7 +433,7 @@ impl<'a> Run<'a> {
         let lasting = matches!(self.plan.operation, Operation::Stop | Operation::Remove);
         let mut turn = self.plan.turn(name);
         turn.precaution = self.plan.safeguard.precaution(name);
-        turn.with_controllers = self.replaces_metadata();
+        turn.with_controllers = self.replaced_voters().iter().any(|voter| voter.name != *name);
         if !self.must_save() {
             turn.note_backup();
         }

@@ -41,21 +41,6 @@ impl Answers {
         self.unclaimed.values().any(|error| error.kind == NodeErrorKind::Taken)
     }
 
-    /// Why no node may undo anything now.
-    fn obstacle(&self, is_controller: impl Fn(&NodeName) -> bool) -> Option<String> {
-        if self.is_in_use() {
-            // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
-            return Some("a run of another machine is using the cluster; try again when it has ended".to_owned());
-        }
-        let silent = self.unclaimed.keys().find(|name| is_controller(name))?;
-        self.left.iter().any(|(_, left)| left.with_controllers).then(|| {
-            format!(
-                "the controller {silent} does not answer, and may still run on the data of that run: bring it back, or switch it off \
-                 and remove it from kbo.toml"
-            )
-        })
-    }
-
     /// Adds what nodes had left before and no longer tell of. It is undone only where the node has answered.
     fn since(mut self, earlier: Vec<LeftOnNode>) -> Self {
         for (name, mut left) in earlier {
@@ -65,6 +50,7 @@ impl Answers {
             let failure = self.unclaimed.get(&name);
             left.error = failure.map(|error| format!("the node cannot be asked again: {error}"));
             left.on_trial &= failure.is_some();
+            left.with_controllers &= failure.is_some();
             self.left.push((name, left));
         }
         self
@@ -88,8 +74,7 @@ impl Orchestrator {
     async fn settle_but(&self, unsound: &[RunId]) -> Answers {
         let claim = self.asks_of_the_dead(unsound).await;
         let mut answers = self.claim_of_the_dead(&claim).await;
-        let is_controller = |name: &NodeName| self.cluster.node(name).is_some_and(|node| node.role.is_controller());
-        let obstacle = answers.obstacle(is_controller);
+        let obstacle = self.obstacle(&answers).await;
         let left = &mut answers.left;
         if let Some(obstacle) = &obstacle {
             for (_, left) in &mut *left {
@@ -100,6 +85,7 @@ impl Orchestrator {
         if obstacle.is_some() || left.is_empty() {
             return answers;
         }
+        let is_controller = |name: &NodeName| self.is_controller(name);
         let stops_controller = left.iter().any(|(name, left)| left.on_trial && is_controller(name))
             && !planted::is(Planted::ControllersStopForTheDead);
         let states = match stops_controller {
@@ -139,7 +125,30 @@ impl Orchestrator {
         later.since(answers.left)
     }
 
-    /// The same for a recovery, which restarts brokers that are in the way. The report of that restart is added unless all
+    fn is_controller(&self, name: &NodeName) -> bool {
+        self.cluster.node(name).is_some_and(|node| node.role.is_controller())
+    }
+
+    /// Why no node may undo anything now.
+    async fn obstacle(&self, answers: &Answers) -> Option<String> {
+        if answers.is_in_use() {
+            // A run whose agent was killed on one node looks dead there, and may have swapped data on the others.
+            return Some("a run of another machine is using the cluster; try again when it has ended".to_owned());
+        }
+        if !answers.left.iter().any(|(_, left)| left.with_controllers) {
+            return None;
+        }
+        // An agent answers a claim even if its engine hangs, but it could not stop its container.
+        let (_, stateless) = self.states().await;
+        let mut silent = answers.unclaimed.keys().chain(stateless.iter().map(|(name, _)| name));
+        let silent = silent.find(|name| self.is_controller(name))?;
+        Some(format!(
+            "the controller {silent} does not answer, and may still run on the data of that run: bring it back, or switch it off and \
+             remove it from kbo.toml"
+        ))
+    }
+
+    /// [`Self::settle_but`] for a recovery, which restarts brokers that are in the way. The report of that restart is added unless all
     /// went well. Returns whether a live run of another centre holds a node.
     ///
     /// With `others`, runs of this store still need their leases on the nodes. A restart would end them, so there is none.
@@ -217,6 +226,7 @@ impl Orchestrator {
             undoing: false,
             grace: Duration::ZERO,
             leaves_dead: true,
+            running_voters: 0,
         }
     }
 
@@ -246,6 +256,10 @@ impl Undo<'_> {
         let Some(claim) = self.run.claimed.get().filter(|claim| claim.leaves_dead) else {
             return;
         };
+        // A controller may have fallen silent while the brokers stopped. The recovery reports that when it asks again.
+        if self.o.obstacle(&self.o.claim_of_the_dead(claim).await).await.is_some() {
+            return;
+        }
         let claim = Claim {
             leaves_dead: false,
             ..claim.clone()

@@ -17,6 +17,7 @@ pub(super) fn claim(store: &str, undoing: bool) -> Claim {
         undoing,
         grace: std::time::Duration::ZERO,
         leaves_dead: false,
+        running_voters: 0,
     }
 }
 

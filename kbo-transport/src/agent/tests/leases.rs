@@ -282,13 +282,13 @@ async fn a_container_that_somebody_else_stops_after_our_start_is_not_started_aga
 }
 
 /// A controller's listener with its address.
-async fn controller() -> (TcpListener, SocketAddr) {
+pub(super) async fn controller() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
 }
 
-fn write_quorum(lab: &Lab, servers: &str) {
+pub(super) fn write_quorum(lab: &Lab, servers: &str) {
     let text = format!("process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={servers}\n");
     std::fs::write(lab.config().join("server.properties"), text).unwrap();
 }

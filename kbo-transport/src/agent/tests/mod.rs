@@ -5,6 +5,7 @@ mod claims;
 mod companions;
 mod conforming;
 mod fencing;
+mod holdouts;
 mod hostile;
 mod leases;
 mod operations;
