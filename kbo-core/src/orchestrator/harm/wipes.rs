@@ -26,7 +26,7 @@ use crate::machine::Operation;
 use crate::manifest::BackupKind;
 use crate::orchestrator::run::Halt;
 use crate::plan::Step;
-use crate::ports::node::{FactsRequest, LogDirFacts, NodeError, NodeFacts, Storage};
+use crate::ports::node::{FactsRequest, LogDirFacts, NodeError, NodeErrorKind, NodeFacts, Storage};
 use crate::preflight::wiped_by_its_start;
 use crate::replaced::Kept;
 use crate::served::{Baseline, Comparison, Formats};
@@ -284,7 +284,7 @@ impl Harm<'_> {
             Err(error)
             | Ok(NodeFacts {
                 container: Err(error), ..
-            }) if error.kind.may_pass() => return Err(error),
+            }) if error.kind.may_pass() || error.kind == NodeErrorKind::LeaseLost => return Err(error),
             Err(error) => (
                 format!(
                     "it stays down, because kbo cannot tell whether a start would wipe its data: {}",

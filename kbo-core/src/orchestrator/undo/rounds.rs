@@ -22,7 +22,7 @@ use crate::orchestrator::run::Halt;
 use crate::plan::{Failing, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
-use crate::ports::node::NodeError;
+use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::report::Failure;
 use crate::undo::undo_steps;
 use crate::whose::Whose;
@@ -116,7 +116,11 @@ impl Undo<'_> {
                 return event;
             }
             tries += 1;
-            self.run.results().failures.truncate(failures);
+            // The next try leaves the same nodes alone without saying why again.
+            let left_alone = self.run.absences().left_alone.clone();
+            let mut lasting = self.run.results().failures.split_off(failures);
+            lasting.retain(|failure| failure.node.as_ref().is_some_and(|node| left_alone.contains(node)));
+            self.run.results().failures.extend(lasting);
             self.run.warn(
                 "some nodes have changed while kbo was suspended or could not reach them; checking them again"
                     .to_owned(),
@@ -396,6 +400,11 @@ impl Undo<'_> {
         match self.is_somebody_elses(step).await {
             Ok(true) => return Attempt::LeftAlone,
             Ok(false) => {}
+            // The undo starts over, and asks again under a new lease.
+            Err(error) if error.kind == NodeErrorKind::LeaseLost => {
+                self.run.fail(&step.to_string(), step.node(), &error.into());
+                return Attempt::Failed;
+            }
             // The step would only wait for the same node again.
             Err(error) => {
                 if let Some(node) = step.node().filter(|_| error.kind.may_pass()) {
