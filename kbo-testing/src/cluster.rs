@@ -399,10 +399,14 @@ impl FakeCluster {
     }
 }
 
+fn paths(node: Member<'_>) -> BTreeMap<Dataset, Vec<String>> {
+    let dirs = [Dataset::Config, Dataset::Data].map(|set| (set, node.dirs(set)));
+    dirs.into_iter().filter(|(_, dirs)| !dirs.is_empty()).collect()
+}
+
 /// A node that has been running for an hour.
 fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
-    let dirs = [Dataset::Config, Dataset::Data].map(|set| (set, node.dirs(set)));
-    let paths: BTreeMap<Dataset, Vec<String>> = dirs.into_iter().filter(|(_, dirs)| !dirs.is_empty()).collect();
+    let paths = paths(node);
     let live = paths
         .iter()
         .map(|(set, paths)| (*set, images(node.name(), *set, paths.len(), id)));
@@ -413,6 +417,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         is_pod: node.runner() == kbo_core::inventory::Runner::Pod,
         is_kept_in_memory: false,
         has_rebooted: false,
+        cut_off_until: Duration::ZERO,
         streams: None,
         sharers: vec![],
         guests: vec![],

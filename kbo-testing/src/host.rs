@@ -496,14 +496,20 @@ impl Host for FakeHost {
         controllers.map(|(name, _)| name.to_string()).collect()
     }
 
+    async fn is_cut_off_from(&self, _: &[String]) -> bool {
+        self.cluster.clock().elapsed() < self.world().nodes[&self.name].cut_off_until
+    }
+
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {
         let world = self.world();
         let now = self.cluster.clock().elapsed();
+        let is_cut_off = now < world.nodes[&self.name].cut_off_until;
         let listens = |address: &&String| {
-            world
-                .nodes
-                .iter()
-                .any(|(name, node)| name.as_str() == address.as_str() && node.listens(now))
+            (!is_cut_off || **address == self.name.as_str())
+                && world
+                    .nodes
+                    .iter()
+                    .any(|(name, node)| name.as_str() == address.as_str() && node.listens(now))
         };
         addresses.iter().filter(listens).cloned().collect()
     }

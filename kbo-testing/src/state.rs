@@ -93,6 +93,8 @@ pub struct NodeState {
     pub(super) is_kept_in_memory: bool,
     /// Whether its machine has rebooted.
     pub(super) has_rebooted: bool,
+    /// Until then it reaches no other node.
+    pub(super) cut_off_until: Duration,
     /// Role of the node. It means nothing for a companion.
     pub role: Role,
     /// A companion's place in the start order; `None` for a node of Kafka.

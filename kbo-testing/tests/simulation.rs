@@ -252,6 +252,7 @@ fn seeds_that_once_found_a_fault_with_faults_at_random_times_find_none() {
             15_361,
             "a node that somebody had started and stopped again counted as a failed start",
         ),
+        (10_312, "a lost lease kept a broker down, and the reason was withdrawn"),
         (35_107, "an undo waited for controllers that it had stopped itself"),
         (36_413, "a stop that nobody had recorded counted as kbo's"),
         (45_017, "a broker that its own agent had stopped was not named"),
@@ -322,6 +323,16 @@ fn with_a_controller_on_trial(more: Option<(When, Fault)>) -> Scenario {
         job: Job::Recover,
     });
     restored(Shape::new(0, 1, 3), restore)
+}
+
+#[test]
+fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
+    let (who, what) = (Who::Node(0), FaultKind::Away(Duration::from_secs(400)));
+    let restore = act(RESTORE, vec![(When::Nth(Operation::Start, 3), Fault { who, what })]);
+    let played = play(&restored(Shape::new(3, 0, 1), restore));
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    assert!(trace.contains("b1 is swapped back alone"), "{trace}");
 }
 
 const CONTROLLER: Who = Who::Node(3);

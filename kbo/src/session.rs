@@ -497,16 +497,16 @@ impl Cluster {
         if recovery.details.cut_short.is_some() {
             return Err(Error::new(recovery.outcome, recovery.verdict.clone()));
         }
+        let is_on_trial = recovery.details.undone.iter().any(|(_, left)| left.needs_recovery());
         // A run that has ended is not undone any further. A person has to deal with nodes that are still down, and
         // needs a session for that.
-        if recovery.outcome == Outcome::NeedsPerson && !orchestrator.needs_recovery().await? {
+        if recovery.outcome == Outcome::NeedsPerson && !is_on_trial && !orchestrator.needs_recovery().await? {
             return match accepts {
                 Accepts::Whole => Err(Error::new(recovery.outcome, recovery.verdict.clone())
                     .hint("`kbo status` lists the nodes that are down; `kbo start` starts them")),
                 Accepts::NodesDown | Accepts::Unfinished => Ok(()),
             };
         }
-        let is_on_trial = recovery.details.undone.iter().any(|(_, left)| left.needs_recovery());
         if accepts == Accepts::Unfinished && !is_on_trial && !orchestrator.is_half_restored().await? {
             self.tell(Event::NotRecovered);
             return Ok(());

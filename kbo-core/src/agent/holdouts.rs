@@ -43,7 +43,11 @@ impl Holdouts {
         limits: &UndoLimits,
         clock: &dyn Clock,
     ) -> Infallible {
-        // Until then, a controller that comes up has restored data. Later it may be one that has swapped back before this node.
+        // If the client was lost because this node has no network, kbo is alive and keeps the controllers as they are.
+        while node.is_cut_off_from(&duty.voters).await {
+            clock.sleep(limits.poll).await;
+        }
+        // Until then, a controller that comes up counts. Later it may be one that has swapped back at the same time as this node.
         let booted = clock.monotonic() + limits.settle.max(duty.grace);
         let mut watched = duty.voters.clone();
         let mut last_seen = BTreeMap::<String, Duration>::new();
@@ -65,5 +69,14 @@ pub(super) async fn observable_voters(node: &dyn Host, running: usize) -> Vec<St
     let tries: FuturesUnordered<_> = voters.chunks(1).map(|voter| node.reachable(voter)).collect();
     // The name of a stopped controller may take seconds to fail, so this does not wait for more answers than it needs.
     let reached = tries.flat_map(stream::iter).take(running).count().await;
-    if reached == running { voters } else { vec![] }
+    if reached < running {
+        tracing::warn!(
+            ?voters,
+            reached,
+            running,
+            "some controllers are out of reach; if kbo dies, this node waits for `kbo recover`"
+        );
+        return vec![];
+    }
+    voters
 }

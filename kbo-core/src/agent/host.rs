@@ -45,6 +45,12 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
         self.controllers().await
     }
 
+    /// Whether these addresses include other machines, and none of those even refuses a connection.
+    #[doc(hidden)]
+    async fn is_cut_off_from(&self, _addresses: &[String]) -> bool {
+        false
+    }
+
     /// The addresses that accept a connection now. An address that only resolves inside the container is never among
     /// them.
     async fn reachable(&self, addresses: &[String]) -> Vec<String>;

@@ -327,9 +327,10 @@ impl<H: Host> Agent<H> {
         };
         report.fired = claim.run.as_ref().is_some_and(|run| self.leases.has_fired(run));
         if let Some(run) = claim.run.as_ref().filter(|_| !claim.undoing) {
-            let (is_new, grace) = (!self.leases.is_ours(run), claim.grace.max(self.times.grace));
+            let grace = claim.grace.max(self.times.grace);
             self.shows(run, grace).await?;
-            if is_new && claim.running_voters > 0 {
+            let is_due = |duty: &Duty| duty.run == *run && duty.voters.is_empty() && !duty.is_grave();
+            if claim.running_voters > 0 && self.leases.duties().iter().any(is_due) {
                 let voters = observable_voters(&self.node, claim.running_voters).await;
                 // Without them, the node stays down if it has to undo the run alone.
                 let _ = (self.leases.note(run, grace, |duty| duty.voters = voters)).inspect_err(

@@ -20,6 +20,8 @@ use crate::system_clock::SystemClock;
 const FIRST: Duration = Duration::from_secs(60);
 /// Time for a centre to start another agent, or to replace a lost one.
 const IDLE: Duration = Duration::from_secs(15);
+/// Time between two heirs of a node that waits for the controllers. Each keeps the recovery of another centre out for minutes.
+const HELD_BACK: Duration = Duration::from_secs(1200);
 const LOOK: Duration = Duration::from_millis(50);
 /// Time for Kafka's pod to start on another machine, as it can on a network share.
 const ELSEWHERE: Duration = Duration::from_secs(10);
@@ -113,6 +115,11 @@ async fn serve(api: &Api, charter: &Charter, roll: &File) -> Result<(), NodeErro
         // An undo that the dead agent had begun is an error for its client, and work for its heir.
         let _ = heir.come_again().await;
         heir.vanished().await;
+        let (_, shelf) = node_of(charter);
+        let is_held_back = |lease: &LeaseName| debt(&shelf, lease).is_some_and(|duty| duty.taken_back);
+        if open_leases(charter, &shelf)?.iter().any(is_held_back) {
+            patience = HELD_BACK;
+        }
     }
 }
 

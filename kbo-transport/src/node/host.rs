@@ -1,5 +1,7 @@
 //! The functions that an agent needs for an undo, besides the node's operations.
 
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,7 +13,7 @@ use kbo_core::ids::RunId;
 use kbo_core::inventory::{Companion, Dataset, Role, Runner};
 use kbo_core::ports::node::{LogDirLock, NodeError, NodeErrorKind};
 use kbo_core::streams::STATE;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LocalNode, blocking};
@@ -22,6 +24,34 @@ const ACCEPT: Duration = Duration::from_secs(2);
 /// How long start scripts are waited for. A recovery waits a minute for this agent.
 const SCRIPTS: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_millis(200);
+
+/// What an attempt to connect tells about the network.
+#[derive(PartialEq)]
+enum Echo {
+    /// Another machine has accepted or refused.
+    Heard,
+    ThisMachine,
+    Nameless,
+    Silence,
+}
+
+async fn echo(address: &str) -> Echo {
+    let Ok(Ok(found)) = timeout(ACCEPT, lookup_host(address)).await else {
+        return Echo::Nameless;
+    };
+    // Only an address of this machine can be bound.
+    let others: Vec<SocketAddr> = found
+        .filter(|found| UdpSocket::bind((found.ip(), 0)).is_err())
+        .collect();
+    if others.is_empty() {
+        return Echo::ThisMachine;
+    }
+    match timeout(ACCEPT, TcpStream::connect(&*others)).await {
+        Ok(Ok(_)) => Echo::Heard,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Echo::Heard,
+        _ => Echo::Silence,
+    }
+}
 
 impl LocalNode {
     async fn addresses(&self, select: fn(&NodeKafkaConfig) -> Vec<String>) -> Vec<String> {
@@ -77,6 +107,14 @@ impl Host for LocalNode {
 
     async fn voters(&self) -> Vec<String> {
         self.addresses(NodeKafkaConfig::controllers).await
+    }
+
+    async fn is_cut_off_from(&self, addresses: &[String]) -> bool {
+        // An engine and Kubernetes forget the name of a container that has stopped.
+        let names_vanish = self.is_helper() || self.spec.runner == Runner::Pod;
+        let echoes = join_all(addresses.iter().map(|address| echo(address))).await;
+        let has_network = echoes.contains(&Echo::Heard) || names_vanish && echoes.contains(&Echo::Nameless);
+        !has_network && echoes.iter().any(|echo| *echo != Echo::ThisMachine)
     }
 
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {

@@ -144,7 +144,7 @@ impl Orchestrator {
         let silent = silent.find(|name| self.is_controller(name))?;
         Some(format!(
             "the controller {silent} does not answer, and may still run on the data of that run: bring it back, or switch it off and \
-             remove it from kbo.toml"
+             remove or replace it in kbo.toml"
         ))
     }
 

@@ -436,7 +436,7 @@ impl Stage {
             premises.away_until = Duration::ZERO;
         }
         self.cluster.with_all(|node| {
-            (node.engine_absent, node.disk_full, node.disk_hangs) = Default::default();
+            (node.engine_absent, node.disk_full, node.disk_hangs, node.cut_off_until) = Default::default();
             (node.exits, node.cannot_freeze, node.freezes_late) = Default::default();
             node.in_sync_after = Some(Duration::from_secs(3));
             node.skew = SignedDuration::ZERO;
@@ -464,6 +464,8 @@ impl Stage {
         if let Some(premises) = locked(&self.premises).get_mut(node) {
             premises.away_until = premises.away_until.max(until);
         }
+        self.cluster
+            .with(node.as_str(), |node| node.cut_off_until = node.cut_off_until.max(until));
     }
 
     fn meddle(&self, node: &NodeName, what: &'static str) {
