@@ -1,7 +1,7 @@
 //! Starts that kbo cannot call harmless. The simulation has those that wipe while something else goes wrong.
 
 use kbo_core::machine::{Operation, Phase};
-use kbo_core::ports::node::ContainerState;
+use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, doubtful_start};
 
@@ -109,4 +109,34 @@ async fn a_recovery_saves_the_records_and_starts_the_nodes_wherever_the_run_has_
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_lease_that_is_lost_at_the_snapshot_before_a_start_leaves_no_node_down() {
+    let mut struck = 0;
+    for at in 0.. {
+        let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+        doubt(&scene.cluster, false, false);
+        let operations = Scene::operations(Shape::COMBINED, BACKUP).await;
+        let last_stop = operations.iter().rposition(|name| name.ends_with(": stop")).unwrap();
+        let death = Faults::none(scene.cluster.clock()).and(last_stop, Moment::After, Effect::Hang);
+        let orchestrator = scene.orchestrator(Some(&death));
+        tokio::select! {
+            report = scene.run(&orchestrator) => panic!("{report:#?}"),
+            () = death.struck() => {}
+        }
+        let loss = Effect::Fail(NodeErrorKind::LeaseLost);
+        let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, loss);
+        let recovered = scene.orchestrator(Some(&faults)).recover().await;
+        let Some(operation) = faults.operations().get(at).cloned() else {
+            break;
+        };
+        if operation.ends_with(": snapshot") {
+            struck += 1;
+            let states = scene.cluster.states();
+            let are_up = states.values().all(|state| *state == ContainerState::Running);
+            assert!(are_up, "{operation}: {recovered:#?}");
+        }
+    }
+    assert!(struck > 0);
 }

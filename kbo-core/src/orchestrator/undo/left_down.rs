@@ -5,7 +5,7 @@ use super::rounds::UndoProgress;
 use crate::ids::NodeName;
 use crate::inventory::Node;
 use crate::plan::Step;
-use crate::ports::node::NodeError;
+use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::text::some_of;
 use crate::undo::undo_steps;
 
@@ -89,7 +89,13 @@ impl Undo<'_> {
     /// Whether the node stays down because its start would wipe its data, or may wipe their only copy.
     async fn spares(&self, name: &NodeName) -> Result<bool, NodeError> {
         let harm = self.run.harm();
-        let spares = harm.may_wipe(name).await? || harm.clear_start(name).await.is_err();
+        let may_wipe = harm.may_wipe(name).await?;
+        let is_unsaved = !may_wipe && harm.clear_start(name).await.is_err();
+        if is_unsaved && self.run.absences().lost {
+            let text = "a lease was lost before the node's records were saved";
+            return Err(NodeError::new(NodeErrorKind::LeaseLost, text));
+        }
+        let spares = may_wipe || is_unsaved;
         if spares {
             self.run.absences().left_alone.insert(name.clone());
             self.state().beyond_recovery = true;
