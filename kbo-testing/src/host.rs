@@ -496,7 +496,7 @@ impl Host for FakeHost {
         controllers.map(|(name, _)| name.to_string()).collect()
     }
 
-    async fn is_cut_off_from(&self, _: &[String]) -> bool {
+    async fn may_be_cut_off_from(&self, _: &[String]) -> bool {
         self.cluster.clock().elapsed() < self.world().nodes[&self.name].cut_off_until
     }
 

@@ -44,7 +44,7 @@ impl Holdouts {
         clock: &dyn Clock,
     ) -> Infallible {
         // If the client was lost because this node has no network, kbo is alive and keeps the controllers as they are.
-        while node.is_cut_off_from(&duty.voters).await {
+        while node.may_be_cut_off_from(&duty.voters).await {
             clock.sleep(limits.poll).await;
         }
         // Until then, a controller that comes up counts. Later it may be one that has swapped back at the same time as this node.

@@ -45,9 +45,9 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
         self.controllers().await
     }
 
-    /// Whether these addresses include other machines, and none of those even refuses a connection.
+    /// Whether the lack of a network could make running controllers look stopped.
     #[doc(hidden)]
-    async fn is_cut_off_from(&self, _addresses: &[String]) -> bool {
+    async fn may_be_cut_off_from(&self, _voters: &[String]) -> bool {
         false
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kbo_core::agent::Standing;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::task::JoinHandle;
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::limits::ClientLimits;
@@ -24,7 +24,7 @@ const SHOWN: usize = 200;
 pub(super) struct Connection {
     inbox: Inbox,
     outbox: Outbox,
-    tasks: [JoinHandle<()>; 2],
+    tasks: [AbortHandle; 2],
     complaints: Arc<dyn Fn() -> String + Send + Sync>,
     /// Resources of the carrier that must live as long as the connection. The mutex only makes the type `Sync`, as
     /// futures require.
@@ -33,7 +33,7 @@ pub(super) struct Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.tasks.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -79,7 +79,7 @@ impl Connection {
         let mut connection = Self {
             inbox,
             outbox,
-            tasks: [reading, writing],
+            tasks: [reading.abort_handle(), writing.abort_handle()],
             complaints,
             _guard: Mutex::new(guard),
         };

@@ -115,12 +115,19 @@ async fn serve(api: &Api, charter: &Charter, roll: &File) -> Result<(), NodeErro
         // An undo that the dead agent had begun is an error for its client, and work for its heir.
         let _ = heir.come_again().await;
         heir.vanished().await;
-        let (_, shelf) = node_of(charter);
-        let is_held_back = |lease: &LeaseName| debt(&shelf, lease).is_some_and(|duty| duty.taken_back);
-        if open_leases(charter, &shelf)?.iter().any(is_held_back) {
-            patience = HELD_BACK;
-        }
+        pause_while_held_back(charter).await?;
     }
+}
+
+async fn pause_while_held_back(charter: &Charter) -> Result<(), NodeError> {
+    let ((_, shelf), until) = (node_of(charter), Instant::now() + HELD_BACK);
+    let is_held_back =
+        |lease: &LeaseName| debt(&shelf, lease).is_some_and(|duty| duty.taken_back && duty.swapped.is_empty());
+    while Instant::now() < until && !Sign::Dismissed.is_set() && open_leases(charter, &shelf)?.iter().any(is_held_back)
+    {
+        sleep(LOOK * 20).await;
+    }
+    Ok(())
 }
 
 /// Locks the roll once no agent runs, and none is expected.

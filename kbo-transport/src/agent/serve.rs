@@ -61,7 +61,8 @@ where
 {
     let broken = |error: ProtoError| NodeError::new(NodeErrorKind::Agent, format!("cannot reach the client: {error}"));
     write_hello(&mut writer).await.map_err(broken)?;
-    let (inbox, mut reading) = spawn_reader(reader, limits.silence);
+    let silence = limits.silence;
+    let (inbox, mut reading) = spawn_reader(reader, silence);
     let (outbox, writing) = spawn_writer(writer, limits.heartbeat, Frame::Heartbeat);
 
     let in_job = super::keeper::enrol(crate::kubernetes::Sign::Clients);
@@ -75,11 +76,13 @@ where
     }
     reading.abort();
     drop(in_job);
-    if let Ok((Gone::Vanished(why), agent)) = served {
+    if let Ok((Gone::Vanished(why), mut agent)) = served {
         // From here on, nobody reads the output of this process.
         writing.abort();
         super::stdio::silence_stderr();
         tracing::warn!(node = %agent.node.spec().node, %why, "the client vanished");
+        // After a longer pause, sshd or a proxy may have closed the connection for lack of a network.
+        agent.node.saw_hangup = reading.await.is_ok_and(|waited| waited < silence / 4);
         agent.vanished().await;
         return Ok(());
     }

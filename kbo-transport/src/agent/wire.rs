@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 use super::proto::{Frame, Hello, MAGIC, ProtoError, encode};
@@ -65,22 +65,23 @@ pub(super) type Inbox = mpsc::Receiver<Result<Frame, ProtoError>>;
 pub(super) type Outbox = mpsc::Sender<Frame>;
 
 /// Starts the reading task. It consumes signs of life, and fails after `silence` without a frame. Time spent waiting
-/// for space in the channel does not count.
-pub(super) fn spawn_reader<R>(mut reader: R, silence: Duration) -> (Inbox, JoinHandle<()>)
+/// for space in the channel does not count. The task returns how long it has waited in its last read.
+pub(super) fn spawn_reader<R>(mut reader: R, silence: Duration) -> (Inbox, JoinHandle<Duration>)
 where
     R: AsyncRead + Send + Unpin + 'static,
 {
     let (sender, inbox) = mpsc::channel(INBOX);
     let task = tokio::spawn(async move {
         loop {
+            let since = Instant::now();
             let read = match timeout(silence, read_frame(&mut reader)).await {
                 Ok(Ok(Frame::Heartbeat | Frame::Ping)) => continue,
                 Ok(read) => read,
                 Err(_) => Err(ProtoError::Silent(silence.as_secs())),
             };
-            let last = read.is_err();
+            let (last, waited) = (read.is_err(), since.elapsed());
             if sender.send(read).await.is_err() || last {
-                return;
+                return waited;
             }
         }
     });

@@ -1,7 +1,6 @@
 //! The functions that an agent needs for an undo, besides the node's operations.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,7 +12,7 @@ use kbo_core::ids::RunId;
 use kbo_core::inventory::{Companion, Dataset, Role, Runner};
 use kbo_core::ports::node::{LogDirLock, NodeError, NodeErrorKind};
 use kbo_core::streams::STATE;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LocalNode, blocking};
@@ -25,31 +24,12 @@ const ACCEPT: Duration = Duration::from_secs(2);
 const SCRIPTS: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_millis(200);
 
-/// What an attempt to connect tells about the network.
-#[derive(PartialEq)]
-enum Echo {
-    /// Another machine has accepted or refused.
-    Heard,
-    ThisMachine,
-    Nameless,
-    Silence,
-}
-
-async fn echo(address: &str) -> Echo {
-    let Ok(Ok(found)) = timeout(ACCEPT, lookup_host(address)).await else {
-        return Echo::Nameless;
-    };
-    // Only an address of this machine can be bound.
-    let others: Vec<SocketAddr> = found
-        .filter(|found| UdpSocket::bind((found.ip(), 0)).is_err())
-        .collect();
-    if others.is_empty() {
-        return Echo::ThisMachine;
-    }
-    match timeout(ACCEPT, TcpStream::connect(&*others)).await {
-        Ok(Ok(_)) => Echo::Heard,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Echo::Heard,
-        _ => Echo::Silence,
+/// Whether the address accepts or refuses a connection.
+async fn answers(address: &str) -> bool {
+    match timeout(ACCEPT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
     }
 }
 
@@ -109,12 +89,17 @@ impl Host for LocalNode {
         self.addresses(NodeKafkaConfig::controllers).await
     }
 
-    async fn is_cut_off_from(&self, addresses: &[String]) -> bool {
-        // An engine and Kubernetes forget the name of a container that has stopped.
-        let names_vanish = self.is_helper() || self.spec.runner == Runner::Pod;
-        let echoes = join_all(addresses.iter().map(|address| echo(address))).await;
-        let has_network = echoes.contains(&Echo::Heard) || names_vanish && echoes.contains(&Echo::Nameless);
-        !has_network && echoes.iter().any(|echo| *echo != Echo::ThisMachine)
+    async fn may_be_cut_off_from(&self, voters: &[String]) -> bool {
+        let is_only_voter = self.spec.role.is_controller() && voters.len() == 1;
+        if self.saw_hangup || is_only_voter {
+            return false;
+        }
+        if let Some(pod) = &self.pod {
+            return !pod.reaches_api().await;
+        }
+        // One answer is not enough, because it may come from this machine.
+        let answers = join_all(voters.iter().map(|voter| answers(voter))).await;
+        answers.contains(&false)
     }
 
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {

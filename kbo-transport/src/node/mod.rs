@@ -126,6 +126,8 @@ pub struct LocalNode {
     unmounted: Vec<unmounted::Unmounted>,
     /// There was no container in which to look for log dirs without a volume.
     was_missing: bool,
+    /// The client's connection was closed while it still worked, so this node had a network when it lost the client.
+    pub(crate) saw_hangup: bool,
 }
 
 /// Size of a run's snapshot in bytes.
@@ -165,6 +167,7 @@ impl LocalNode {
             streams: Mutex::default(),
             unmounted: Vec::new(),
             was_missing: false,
+            saw_hangup: false,
         }
     }
 

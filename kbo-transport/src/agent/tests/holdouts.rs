@@ -17,8 +17,12 @@ fn lab() -> Lab {
     lab
 }
 
-/// The node runs on the data of a restore that has also replaced the metadata, and loses its client after a reconnection.
 async fn abandoned(lab: &Lab, voters: &[SocketAddr]) {
+    on_trial(lab, voters).await;
+}
+
+/// The node runs on the data of a restore that has also replaced the metadata. Returns a client that has reconnected, and sends no pings.
+async fn on_trial(lab: &Lab, voters: &[SocketAddr]) -> RemoteNode<TaskCarrier> {
     let turn = serde_json::json!({ "delay": Duration::ZERO, "on_trial": false, "with_controllers": true });
     let mut stop = lab.stop(50);
     stop.lease.as_mut().unwrap().turn = serde_json::from_value(turn).unwrap();
@@ -36,7 +40,23 @@ async fn abandoned(lab: &Lab, voters: &[SocketAddr]) {
     node.swap(&swap()).await.unwrap();
     node.start().await.unwrap();
     lab.kill_agents().await;
-    assert!(lab.node().claim(&claim).await.unwrap().holds);
+    let node = lab.node().with_limits(ClientLimits {
+        ping: Duration::from_secs(100),
+        tend: lab.tend,
+        ..ClientLimits::default()
+    });
+    assert!(node.claim(&claim).await.unwrap().holds);
+    node
+}
+
+/// Linux drops further connections to a listener with a full queue, so the address looks like one without a network.
+#[cfg(target_os = "linux")]
+fn silence(address: SocketAddr) -> impl Sized {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(address).unwrap();
+    let listener = socket.listen(0).unwrap();
+    (listener, std::net::TcpStream::connect(address).unwrap())
 }
 
 /// Otherwise the agent's connections would fill the listener's queue.
@@ -94,4 +114,34 @@ async fn it_stays_down_after_a_recovery_that_could_not_stop_the_controller() {
     check_stays_down(&lab).await;
     assert!(lab.node().claim(&claim("theirs", true)).await.unwrap().fired);
     check_stays_down(&lab).await;
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
+async fn a_silent_controller_counts_as_stopped_only_if_the_client_has_hung_up_at_once() {
+    for is_cut_off in [true, false] {
+        let (lab, (near, near_address), (far, far_address)) = (lab(), controller().await, controller().await);
+        let client = on_trial(&lab, &[near_address, far_address]).await;
+        drop((near, far));
+        let _silence = silence(far_address);
+        if is_cut_off {
+            // sshd ends the session when it has not heard from the client for a while.
+            tokio::time::sleep(lab.limits.silence / 2).await;
+            drop(client);
+            check_stays_down(&lab).await;
+        } else {
+            drop(client);
+            lab.end_with(&["stop 360", "start", "stop 10", "start"]).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
+async fn it_starts_after_a_silent_client_if_every_controller_refuses() {
+    let (lab, (restored, address)) = (lab(), controller().await);
+    let _client = on_trial(&lab, &[address]).await;
+    drop(restored);
+    lab.end_with(&["stop 360", "start", "stop 10", "start"]).await;
 }

@@ -183,6 +183,10 @@ impl Pod {
         matches!(self.object().await, Ok(Some(pod)) if !pod.is_deleted())
     }
 
+    pub(in crate::node) async fn reaches_api(&self) -> bool {
+        self.object().await.is_ok()
+    }
+
     /// Does not wait for the new pod: its StatefulSet may create it only when others are ready.
     pub(super) async fn release(&self) -> Result<StartOutcome, NodeError> {
         let (pod, state) = self.now().await?;
