@@ -22,6 +22,9 @@ use crate::carriers::docker::way;
 use crate::node::{Engine, Freezing, LocalNode, NodeSpec};
 use crate::system_clock::SystemClock;
 
+/// A client that can be heard is never quiet for so long.
+const PROMPT: Duration = Duration::from_secs(15);
+
 /// Timeouts of the agent, and replacements for tests.
 #[derive(Clone)]
 pub struct AgentLimits {
@@ -61,8 +64,8 @@ where
 {
     let broken = |error: ProtoError| NodeError::new(NodeErrorKind::Agent, format!("cannot reach the client: {error}"));
     write_hello(&mut writer).await.map_err(broken)?;
-    let silence = limits.silence;
-    let (inbox, mut reading) = spawn_reader(reader, silence);
+    let prompt = PROMPT.min(limits.silence / 4);
+    let (inbox, mut reading) = spawn_reader(reader, limits.silence);
     let (outbox, writing) = spawn_writer(writer, limits.heartbeat, Frame::Heartbeat);
 
     let in_job = super::keeper::enrol(crate::kubernetes::Sign::Clients);
@@ -82,7 +85,7 @@ where
         super::stdio::silence_stderr();
         tracing::warn!(node = %agent.node.spec().node, %why, "the client vanished");
         // After a longer pause, sshd or a proxy may have closed the connection for lack of a network.
-        agent.node.saw_hangup = reading.await.is_ok_and(|waited| waited < silence / 4);
+        agent.node.saw_hangup = reading.await.is_ok_and(|waited| waited < prompt);
         agent.vanished().await;
         return Ok(());
     }

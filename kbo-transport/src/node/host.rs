@@ -24,16 +24,17 @@ const ACCEPT: Duration = Duration::from_secs(2);
 const SCRIPTS: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Whether the address accepts or refuses a connection.
-async fn answers(address: &str) -> bool {
-    match timeout(ACCEPT, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => true,
-        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
-        Err(_) => false,
-    }
-}
-
 impl LocalNode {
+    /// Whether the controller accepts or refuses a connection, or Kubernetes says that it has stopped.
+    async fn knows_state_of(&self, voter: &str) -> bool {
+        match (timeout(ACCEPT, TcpStream::connect(voter)).await, &self.pod) {
+            (Ok(Ok(_)), _) => true,
+            (Ok(Err(error)), _) if error.kind() == ErrorKind::ConnectionRefused => true,
+            (_, Some(pod)) => pod.is_stopped_at(voter).await,
+            (_, None) => false,
+        }
+    }
+
     async fn addresses(&self, select: fn(&NodeKafkaConfig) -> Vec<String>) -> Vec<String> {
         if self.is_companion() {
             return Vec::new();
@@ -94,12 +95,9 @@ impl Host for LocalNode {
         if self.saw_hangup || is_only_voter {
             return false;
         }
-        if let Some(pod) = &self.pod {
-            return !pod.reaches_api().await;
-        }
         // One answer is not enough, because it may come from this machine.
-        let answers = join_all(voters.iter().map(|voter| answers(voter))).await;
-        answers.contains(&false)
+        let known = join_all(voters.iter().map(|voter| self.knows_state_of(voter))).await;
+        known.contains(&false)
     }
 
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {

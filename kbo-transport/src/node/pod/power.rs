@@ -183,8 +183,12 @@ impl Pod {
         matches!(self.object().await, Ok(Some(pod)) if !pod.is_deleted())
     }
 
-    pub(in crate::node) async fn reaches_api(&self) -> bool {
-        self.object().await.is_ok()
+    /// Whether the address begins with the name of a pod that kbo keeps stopped.
+    pub(in crate::node) async fn is_stopped_at(&self, address: &str) -> bool {
+        let name = address.split(['.', ':']).next().unwrap_or_default();
+        let Ok(api) = self.api() else { return false };
+        let pod = api.get(&format!("pods/{name}")).await.ok().flatten().map(PodObject);
+        pod.is_some_and(|pod| pod.is_held() && pod.has_ended())
     }
 
     /// Does not wait for the new pod: its StatefulSet may create it only when others are ready.
