@@ -124,6 +124,8 @@ struct Trail {
     awaited: bool,
     /// The run has replaced the node's data and has not passed its point of no return.
     on_trial: bool,
+    /// The run has started it on restored data, or may have, and `mark` is from before that.
+    has_unseen_trial: bool,
     /// Another process has taken over to undo the run.
     taken_over: bool,
     /// That process has found that the nodes had swapped everything back.
@@ -146,7 +148,7 @@ impl Trail {
             if let Some(what) = before_stop.doubt_of(entry, node) {
                 trail.found_down.get_or_insert(what);
             }
-            let was_starting = trail.starting;
+            let (was_starting, mark) = (trail.starting, trail.mark.clone());
             match entry {
                 Entry::Intent { step, container, .. } if step.node() == Some(node.name()) => {
                     if matches!(step, Step::Stop { .. }) && trail.stop != StopState::InDoubt {
@@ -180,10 +182,12 @@ impl Trail {
                 }
                 Entry::Kept { .. } => trail.on_trial = false,
                 Entry::TakenOver { nothing_left, .. } => {
+                    trail.has_unseen_trial |= trail.on_trial && trail.starting && !trail.taken_over;
                     (trail.taken_over, trail.is_swapped_back) = (true, *nothing_left);
                 }
                 _ => {}
             }
+            trail.has_unseen_trial &= trail.mark == mark;
             if let Member::Companion(companion) = node {
                 trail.amend_for_companion(entry, &companion.name, was_starting);
             }
@@ -301,6 +305,7 @@ impl Trail {
                 };
                 self.starting = false;
                 self.on_trial &= !self.is_swapped_back;
+                self.has_unseen_trial = self.on_trial && container.is_none();
                 self.mark = container.cloned().or(self.mark.take());
                 (self.taken_back, self.found_down) = (false, None);
             }
@@ -407,6 +412,11 @@ impl Trail {
             false if self.starting && self.awaited && !is_ready && lifetime(now).is_some_and(|ran| ran < COMES_UP) => {
                 Whose::OursPerhaps(format!("ended at {}, before this run had seen it ready", now.finished))
             }
+            // Most likely its agent has stopped it, to swap the data back.
+            false if self.has_unseen_trial => Whose::OursPerhaps(format!(
+                "was started at {}, probably by this run on the restored data, and ended at {}",
+                now.started, now.finished
+            )),
             false => Whose::Theirs(unrecorded_start(now)),
         }
     }

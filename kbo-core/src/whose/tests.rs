@@ -335,3 +335,35 @@ fn a_stop_is_in_doubt_until_its_result_is_recorded_or_the_container_starts_again
     assert!(!in_doubt(&stopped(), 1));
     assert!(!in_doubt(&[], 1));
 }
+
+#[test]
+fn a_start_on_restored_data_is_the_runs_own_although_the_journal_lacks_its_container() {
+    let name = || "b1".parse().unwrap();
+    let swap = Step::Swap {
+        node: name(),
+        datasets: vec![],
+        previous_of: None,
+    };
+    let swap_back = Step::SwapBack {
+        node: name(),
+        datasets: vec![],
+    };
+    let found_down = Entry::Done {
+        at: Timestamp::UNIX_EPOCH,
+        step: stop(),
+        outcome: StepOutcome::Stop(StopOutcome::AlreadyStopped),
+        container: Some(down(2)),
+    };
+    for result in [None, Some(done(start(), None))] {
+        let mut entries = stopped();
+        entries.extend([intent(swap.clone(), None), intent(start(), None)]);
+        entries.extend(result);
+        entries.push(taken_over());
+        let judged = |entries: &[Entry], starts| whose(entries, &node(Role::Broker), &down(starts));
+        assert!(matches!(judged(&entries, 2), Whose::OursPerhaps(_)), "{entries:?}");
+        entries.extend([intent(stop(), None), found_down.clone(), done(swap_back.clone(), None)]);
+        assert!(matches!(judged(&entries, 2), Whose::OursPerhaps(_)), "{entries:?}");
+        entries.push(done(start(), Some(now(ContainerState::Running, "a", 3))));
+        assert!(matches!(judged(&entries, 4), Whose::Theirs(_)), "{entries:?}");
+    }
+}
