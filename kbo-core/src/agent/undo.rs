@@ -225,6 +225,11 @@ pub(super) async fn carry_out(
     if has_to_settle && let Err(outcome) = settle(leases, &duty, holdouts, limits, clock).await {
         return outcome;
     }
+    // Nodes that the run has swapped already would take a controller that comes up earlier for one on restored data.
+    let is_watched = duty.start && duty.turn.with_controllers && node.role().is_controller();
+    if is_watched && !has_to_settle && !is_kept_for(limits.settle, leases, run, limits, clock).await {
+        return DutyOutcome::BySomebodyElse;
+    }
     let started = start_again(node, leases, &duty, limits, clock).await;
     if !matches!(started, DutyOutcome::Out { .. }) {
         return started;
