@@ -50,6 +50,11 @@ impl Holdouts {
         // Until then, a controller that comes up counts. Later it may be one that has swapped back at the same time as this node.
         let booted = clock.monotonic() + limits.settle.max(duty.grace);
         let mut watched = duty.voters.clone();
+        let stopped = node.left_stopped(&watched).await;
+        watched.retain(|voter| !stopped.contains(voter));
+        if watched.is_empty() && !stopped.is_empty() {
+            *self.0.lock().await = Some(vec![]);
+        }
         let mut last_seen = BTreeMap::<String, Duration>::new();
         while !watched.is_empty() {
             let now = clock.monotonic();

@@ -51,6 +51,12 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
         false
     }
 
+    /// The controllers that are known to be stopped, and that the lost client will not start.
+    #[doc(hidden)]
+    async fn left_stopped(&self, _voters: &[String]) -> Vec<String> {
+        vec![]
+    }
+
     /// The addresses that accept a connection now. An address that only resolves inside the container is never among
     /// them.
     async fn reachable(&self, addresses: &[String]) -> Vec<String>;

@@ -100,6 +100,17 @@ impl Host for LocalNode {
         known.contains(&false)
     }
 
+    async fn left_stopped(&self, voters: &[String]) -> Vec<String> {
+        // Right after a hang-up, the client's last start may still be under way.
+        let Some(pod) = self.pod.as_ref().filter(|_| !self.saw_hangup) else {
+            return vec![];
+        };
+        let asked = voters
+            .iter()
+            .map(|voter| async move { pod.is_stopped_at(voter).await.then(|| voter.clone()) });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     async fn reachable(&self, addresses: &[String]) -> Vec<String> {
         let tried = addresses.iter().map(|address| async move {
             let connected = timeout(ACCEPT, TcpStream::connect(address)).await;
