@@ -29,7 +29,8 @@ impl LocalNode {
     async fn knows_state_of(&self, voter: &str) -> bool {
         match (timeout(ACCEPT, TcpStream::connect(voter)).await, &self.pod) {
             (Ok(Ok(_)), _) => true,
-            (Ok(Err(error)), _) if error.kind() == ErrorKind::ConnectionRefused => true,
+            // In a pod, the refusal may be that of this machine's kube-proxy.
+            (Ok(Err(error)), None) if error.kind() == ErrorKind::ConnectionRefused => true,
             (_, Some(pod)) => pod.is_stopped_at(voter).await,
             (_, None) => false,
         }
