@@ -1,12 +1,10 @@
 //! An agent that has swapped back starts its node only if no controller may still run on restored data.
 
-use std::net::SocketAddr;
-
 use kbo_core::ports::node::Claim;
-use tokio::net::TcpListener;
 
 use super::claims::claim;
-use super::leases::{controller, live_config, stage_config, swap, write_quorum};
+use super::controller::Controller;
+use super::leases::{live_config, stage_config, swap, write_quorum};
 use super::*;
 
 const SETTLE: Duration = Duration::from_secs(2);
@@ -17,16 +15,16 @@ fn lab() -> Lab {
     lab
 }
 
-async fn abandoned(lab: &Lab, voters: &[SocketAddr]) {
+async fn abandoned(lab: &Lab, voters: &[&Controller]) {
     on_trial(lab, voters).await;
 }
 
 /// The node runs on the data of a restore that has also replaced the metadata. Returns a client that has reconnected, and sends no pings.
-async fn on_trial(lab: &Lab, voters: &[SocketAddr]) -> RemoteNode<TaskCarrier> {
+async fn on_trial(lab: &Lab, voters: &[&Controller]) -> RemoteNode<TaskCarrier> {
     let turn = serde_json::json!({ "delay": Duration::ZERO, "on_trial": false, "with_controllers": true });
     let mut stop = lab.stop(50);
     stop.lease.as_mut().unwrap().turn = serde_json::from_value(turn).unwrap();
-    let addresses: Vec<String> = voters.iter().map(ToString::to_string).collect();
+    let addresses: Vec<String> = voters.iter().map(|voter| voter.address().to_string()).collect();
     write_quorum(lab, &addresses.join(","));
     let claim = Claim {
         running_voters: voters.len(),
@@ -49,21 +47,6 @@ async fn on_trial(lab: &Lab, voters: &[SocketAddr]) -> RemoteNode<TaskCarrier> {
     node
 }
 
-/// Linux drops further connections to a listener with a full queue, so the address looks like one without a network.
-#[cfg(target_os = "linux")]
-fn silence(address: SocketAddr) -> impl Sized {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(address).unwrap();
-    let listener = socket.listen(0).unwrap();
-    (listener, std::net::TcpStream::connect(address).unwrap())
-}
-
-/// Otherwise the agent's connections would fill the listener's queue.
-fn accept_all(listener: TcpListener) {
-    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-}
-
 async fn swapped_back(lab: &Lab) {
     until("the agent stops the container", || lab.engine.calls().len() == 3).await;
 }
@@ -76,41 +59,41 @@ async fn check_stays_down(lab: &Lab) {
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn it_starts_once_the_controller_has_stopped() {
-    let (lab, (restored, address)) = (lab(), controller().await);
-    abandoned(&lab, &[address]).await;
+    let (lab, restored) = (lab(), Controller::running());
+    abandoned(&lab, &[&restored]).await;
     swapped_back(&lab).await;
-    drop(restored);
+    restored.stop();
     lab.end_with(&["stop 360", "start", "stop 10", "start"]).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn it_stays_down_beside_one_that_was_away_too_briefly_to_have_swapped_back() {
-    let (lab, (restored, address)) = (lab(), controller().await);
-    abandoned(&lab, &[address]).await;
+    let (lab, restored) = (lab(), Controller::running());
+    abandoned(&lab, &[&restored]).await;
     swapped_back(&lab).await;
     tokio::time::sleep(SETTLE * 3 / 2).await;
-    drop(restored);
+    restored.stop();
     tokio::time::sleep(lab.limits.times.undo.poll * 3).await;
-    accept_all(TcpListener::bind(address).await.unwrap());
+    restored.start();
     check_stays_down(&lab).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn it_stays_down_if_it_could_not_reach_every_controller() {
-    let (lab, (reached, address)) = (lab(), controller().await);
-    abandoned(&lab, &[address, "127.0.0.1:1".parse().unwrap()]).await;
-    drop(reached);
+    let (lab, reached, other) = (lab(), Controller::running(), Controller::running());
+    other.stop();
+    abandoned(&lab, &[&reached, &other]).await;
+    reached.stop();
     check_stays_down(&lab).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn it_stays_down_after_a_recovery_that_could_not_stop_the_controller() {
-    let (lab, (restored, address)) = (lab(), controller().await);
-    accept_all(restored);
-    abandoned(&lab, &[address]).await;
+    let (lab, restored) = (lab(), Controller::running());
+    abandoned(&lab, &[&restored]).await;
     check_stays_down(&lab).await;
     assert!(lab.node().claim(&claim("theirs", true)).await.unwrap().fired);
     check_stays_down(&lab).await;
@@ -121,10 +104,10 @@ async fn it_stays_down_after_a_recovery_that_could_not_stop_the_controller() {
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_silent_controller_counts_as_stopped_only_if_the_client_has_hung_up_at_once() {
     for is_cut_off in [true, false] {
-        let (lab, (near, near_address), (far, far_address)) = (lab(), controller().await, controller().await);
-        let client = on_trial(&lab, &[near_address, far_address]).await;
-        drop((near, far));
-        let _silence = silence(far_address);
+        let (lab, near, far) = (lab(), Controller::running(), Controller::running());
+        let client = on_trial(&lab, &[&near, &far]).await;
+        near.stop();
+        far.fall_silent();
         if is_cut_off {
             // sshd ends the session when it has not heard from the client for a while.
             tokio::time::sleep(lab.limits.silence / 2).await;
@@ -140,8 +123,8 @@ async fn a_silent_controller_counts_as_stopped_only_if_the_client_has_hung_up_at
 #[tokio::test]
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn it_starts_after_a_silent_client_if_every_controller_refuses() {
-    let (lab, (restored, address)) = (lab(), controller().await);
-    let _client = on_trial(&lab, &[address]).await;
-    drop(restored);
+    let (lab, restored) = (lab(), Controller::running());
+    let _client = on_trial(&lab, &[&restored]).await;
+    restored.stop();
     lab.end_with(&["stop 360", "start", "stop 10", "start"]).await;
 }

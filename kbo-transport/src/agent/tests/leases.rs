@@ -1,14 +1,13 @@
 //! The client disappears. Another one takes over, or the node undoes its part.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::{
     ArchiveRequest, CleanRequest, ContainerState, NodeErrorKind, StageRequest, StopRequest, SwapRequest,
 };
-use tokio::net::TcpListener;
 
 use super::claims::{claim, cut_off};
+use super::controller::Controller;
 use super::*;
 
 pub(super) async fn snapshot(node: &RemoteNode<TaskCarrier>) {
@@ -281,13 +280,6 @@ async fn a_container_that_somebody_else_stops_after_our_start_is_not_started_aga
     lab.end_in(ContainerState::Stopped).await;
 }
 
-/// A controller's listener with its address.
-pub(super) async fn controller() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    (listener, address)
-}
-
 pub(super) fn write_quorum(lab: &Lab, servers: &str) {
     let text = format!("process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={servers}\n");
     std::fs::write(lab.config().join("server.properties"), text).unwrap();
@@ -297,20 +289,21 @@ pub(super) fn write_quorum(lab: &Lab, servers: &str) {
 #[cfg_attr(not(feature = "thorough"), ignore = "waits for real grace periods")]
 async fn a_broker_waits_for_most_of_the_controllers_that_it_could_reach_before() {
     let lab = Lab::new();
-    let ((c1, a1), (c2, a2), (c3, a3)) = (controller().await, controller().await, controller().await);
+    let controllers = [Controller::running(), Controller::running(), Controller::running()];
+    let [a1, a2, a3] = controllers.each_ref().map(Controller::address);
     write_quorum(&lab, &format!("{a1},{a2},{a3},only-the-engine-knows.invalid:9093"));
     let node = lab.node();
     node.stop(&lab.stop(50)).await.unwrap();
-    drop((c1, c2, c3));
+    controllers.iter().for_each(Controller::stop);
     drop(node);
-    let first = TcpListener::bind(a1).await.unwrap();
+    controllers[0].start();
     // The agent connects once per round. A further round means that one controller was not enough.
     for _ in 0..3 {
-        let connected = tokio::time::timeout(Duration::from_secs(10), first.accept()).await;
-        assert!(matches!(connected, Ok(Ok(_))), "the agent has stopped waiting");
+        let connected = tokio::time::timeout(Duration::from_secs(10), controllers[0].accept()).await;
+        assert!(connected.is_ok(), "the agent has stopped waiting");
     }
     assert_eq!(lab.engine.state(), ContainerState::Stopped);
-    let _second = TcpListener::bind(a2).await.unwrap();
+    controllers[1].start();
     lab.end_in(ContainerState::Running).await;
 }
 
@@ -319,11 +312,11 @@ async fn a_broker_waits_for_most_of_the_controllers_that_it_could_reach_before()
 async fn a_broker_whose_controllers_stay_away_starts_all_the_same() {
     let mut lab = Lab::new();
     lab.limits.times.undo.controllers = Duration::from_millis(200);
-    let (controller, address) = controller().await;
-    write_quorum(&lab, &address.to_string());
+    let controller = Controller::running();
+    write_quorum(&lab, &controller.address().to_string());
     let node = lab.node();
     node.stop(&lab.stop(50)).await.unwrap();
-    drop(controller);
+    controller.stop();
     drop(node);
     lab.agents_ended().await;
     assert_eq!(lab.engine.state(), ContainerState::Running);

@@ -4,6 +4,7 @@ mod certs;
 mod claims;
 mod companions;
 mod conforming;
+mod controller;
 mod fencing;
 mod holdouts;
 mod hostile;

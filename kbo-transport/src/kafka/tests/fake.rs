@@ -114,10 +114,11 @@ fn converse(mut stream: impl Read + Write, mut handler: Handler) -> Option<()> {
     }
 }
 
-/// A port on which nothing is listening.
+/// A port on which nothing is listening. It stays bound, so that no other test takes it.
 pub(super) fn closed_port() -> u16 {
-    let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-    listener.local_addr().unwrap().port()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    socket.local_addr().unwrap().port()
 }
 
 /// A Kafka that supports ApiVersions and one other API, with the given newest version and response body.
