@@ -335,6 +335,32 @@ fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
     assert!(trace.contains("b1 is swapped back alone"), "{trace}");
 }
 
+#[test]
+fn no_node_starts_alone_after_an_undo_has_lost_a_controller_with_restored_data() {
+    let (who, what) = (Who::Node(0), FaultKind::Reboot(Duration::from_secs(3000)));
+    let restore = act(RESTORE, vec![(When::Nth(Operation::Agree, 0), Fault { who, what })]);
+    let mut scenario = restored(Shape::new(0, 3, 0), restore);
+    scenario.acts.push(Act {
+        after: 900,
+        ..act(Job::RecoverWithoutFirst, vec![])
+    });
+    let played = play(&scenario);
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    let (before, since) = trace.split_once("RecoverWithoutFirst").unwrap();
+    assert!(before.contains("x2 is swapped back alone"), "{trace}");
+    assert!(!before.contains("is started alone"), "{trace}");
+    assert!(
+        before.contains("if x1 is gone for good, remove it from kbo.toml"),
+        "{trace}"
+    );
+    let (recovery, _) = since.split_once("== the end").unwrap();
+    assert!(
+        recovery.contains("x2 is started") && recovery.contains("x3 is started"),
+        "{trace}"
+    );
+}
+
 const CONTROLLER: Who = Who::Node(3);
 
 #[test]

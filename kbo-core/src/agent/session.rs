@@ -312,7 +312,12 @@ impl<H: Host> Agent<H> {
                 .iter()
                 .filter(|duty| Some(&duty.run) == claim.run.as_ref())
             {
-                self.leases.note(&duty.run, duty.grace, |duty| duty.agreed = false)?;
+                self.leases.note(&duty.run, duty.grace, |duty| {
+                    duty.agreed = false;
+                    if claim.running_voters == 0 {
+                        duty.voters.clear();
+                    }
+                })?;
             }
         }
         // The undo of another run may concern only this node, and has not looked at the controllers.

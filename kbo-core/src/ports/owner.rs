@@ -86,6 +86,7 @@ pub struct Claim {
     #[serde(default)]
     pub leaves_dead: bool,
     /// If the run replaces the metadata of all controllers: how many of them are running. Otherwise 0.
+    /// An undo sends 0 if one of them is out of reach. The node then does not start on its own after it has swapped back.
     #[doc(hidden)]
     #[serde(default)]
     pub running_voters: usize,

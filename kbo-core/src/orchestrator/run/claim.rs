@@ -88,7 +88,7 @@ impl Run<'_> {
     /// Asks those that have steps in the plan and match.
     pub(crate) async fn on_claimed<T, Fut>(
         &self,
-        matches: fn(&Plan, &NodeName) -> bool,
+        matches: impl Fn(&Plan, &NodeName) -> bool,
         ask: impl Fn(NodeName, Arc<dyn NodeTransport>) -> Fut,
     ) -> Vec<(NodeName, T)>
     where

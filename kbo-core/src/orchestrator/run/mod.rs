@@ -409,7 +409,7 @@ impl<'a> Run<'a> {
     }
 
     /// The controllers, if all of them get other log dirs.
-    fn replaced_voters(&self) -> Vec<&Node> {
+    pub(crate) fn replaced_voters(&self) -> Vec<&Node> {
         let is_swapped = |name: &NodeName| {
             let mut steps = self.plan.steps();
             steps.any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == name && datasets.contains(&Dataset::Data)))

@@ -9,9 +9,12 @@ impl Undo<'_> {
     /// Whether the undo can go on beside a member that does not stop. A Streams application would keep the state that it has built from
     /// the restored records.
     pub(super) fn may_run_on(&self, name: &NodeName) -> bool {
+        self.plan.is_unswapped_companion(name) && !self.has_to_swap_back(name)
+    }
+
+    pub(super) fn has_to_swap_back(&self, name: &NodeName) -> bool {
         let swaps_back = |step: &Step| matches!(step, Step::SwapBack { node, .. } if node == name);
-        self.plan.is_unswapped_companion(name)
-            && !undo_steps(&self.entries.all(), &self.o.cluster).iter().any(swaps_back)
+        undo_steps(&self.entries.all(), &self.o.cluster).iter().any(swaps_back)
     }
 
     /// Whether the undo waits for a member that does not answer to its stop. A Streams application that the run has not started has

@@ -518,10 +518,13 @@ impl Undo<'_> {
                 .map(ToString::to_string)
                 .collect();
             if !others.is_empty() {
-                let next = format!(
-                    "{node} still has to: {}; run `kbo recover` once it answers (its agent may do this earlier)",
-                    others.join(", ")
-                );
+                let left = others.join(", ");
+                let mut next = format!("{node} still has to: {left}; run `kbo recover` once it answers");
+                if self.may_have_restored_metadata(&node) {
+                    next += &format!("; if {node} is gone for good, remove it from kbo.toml first");
+                } else {
+                    next += " (its agent may do this earlier)";
+                }
                 failure.hint = Some(match failure.hint {
                     Some(hint) => format!("{hint}; {next}"),
                     None => next,

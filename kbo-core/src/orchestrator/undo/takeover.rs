@@ -1,7 +1,7 @@
 //! Examines many nodes at once for an undo. Nodes that do not answer are not asked again for now. So hanging nodes
 //! delay the others by a single deadline, however many they are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -97,18 +97,33 @@ impl Undo<'_> {
     /// cannot be claimed now will fail in its steps.
     pub(super) async fn claim_for_undo(&self) {
         let (from, silent) = (self.o.clock.monotonic(), self.run.absences().silent.clone());
-        self.claim_once().await;
+        let claim = self.run.claim_of(!self.entries.is_kept()).await;
+        self.claim_all_but(&BTreeSet::new(), &claim).await;
         // Only a process that was suspended outlasts the deadline. The answers are lost, and the nodes may have gone on alone.
         if self.o.elapsed(from) > self.o.settings.node_timeout + KNOWN_SILENT {
             self.run.absences().silent = silent;
-            Box::pin(self.claim_once()).await;
+            Box::pin(self.claim_all_but(&BTreeSet::new(), &claim)).await;
+        }
+        let unclaimed = self.state().unclaimed.clone();
+        if claim.undoing && unclaimed.iter().any(|name| self.may_have_restored_metadata(name)) {
+            // Once this process has ended, the agents would take that controller's silence for a stop.
+            let claim = Claim {
+                running_voters: 0,
+                ..claim
+            };
+            Box::pin(self.claim_all_but(&unclaimed, &claim)).await;
         }
     }
 
-    async fn claim_once(&self) {
-        let claim = &self.run.claim_of(!self.entries.is_kept()).await;
+    /// Whether it is a controller that may have run on the data of the restore, and may still have them.
+    pub(super) fn may_have_restored_metadata(&self, name: &NodeName) -> bool {
+        let is_replaced = self.run.replaced_voters().iter().any(|voter| voter.name == *name);
+        is_replaced && self.entries.may_run_since_its_start(name) && self.has_to_swap_back(name)
+    }
+
+    async fn claim_all_but(&self, left_out: &BTreeSet<NodeName>, claim: &Claim) {
         let claims = self.run.on_claimed(
-            |_, _| true,
+            |_, name| !left_out.contains(name),
             |name, node| async move { self.ask_claim(&name, &*node, claim).await },
         );
         for (name, report) in claims.await {

@@ -95,7 +95,11 @@ async fn it_stays_down_after_a_recovery_that_could_not_stop_the_controller() {
     let (lab, restored) = (lab(), Controller::running());
     abandoned(&lab, &[&restored]).await;
     check_stays_down(&lab).await;
-    assert!(lab.node().claim(&claim("theirs", true)).await.unwrap().fired);
+    let recovery = Claim {
+        running_voters: 1,
+        ..claim("theirs", true)
+    };
+    assert!(lab.node().claim(&recovery).await.unwrap().fired);
     check_stays_down(&lab).await;
 }
 
