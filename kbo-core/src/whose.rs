@@ -30,7 +30,7 @@ use crate::inventory::{Member, Node, Role};
 use crate::journal::{Entry, StepOutcome};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, ContainerState, Incarnation, NodeFacts, StartOutcome, StopOutcome};
+use crate::ports::node::{ContainerNow, ContainerState, Incarnation, NodeFacts, StartOutcome, StopOutcome, SwapOutcome};
 
 /// Clock skew between node and centre up to which their times are not compared.
 const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_secs(60);
@@ -310,6 +310,10 @@ impl Trail {
                 (self.taken_back, self.found_down) = (false, None);
             }
             (Step::Create { .. } | Step::TakeBack { .. }, _) => (self.mark, self.replaced) = (container.cloned(), None),
+            // Its agent had not swapped back, so it was not the agent that stopped it.
+            (Step::SwapBack { .. }, StepOutcome::Swap(SwapOutcome::Swapped)) => {
+                (self.on_trial, self.has_unseen_trial) = (false, false);
+            }
             (Step::SwapBack { .. }, _) => self.on_trial = false,
             _ => {}
         }
