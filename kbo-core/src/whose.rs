@@ -30,7 +30,9 @@ use crate::inventory::{Member, Node, Role};
 use crate::journal::{Entry, StepOutcome};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
-use crate::ports::node::{ContainerNow, ContainerState, Incarnation, NodeFacts, StartOutcome, StopOutcome, SwapOutcome};
+use crate::ports::node::{
+    ContainerNow, ContainerState, Incarnation, NodeFacts, StartOutcome, StopOutcome, SwapOutcome,
+};
 
 /// Clock skew between node and centre up to which their times are not compared.
 const CLOCKS_DIFFER: SignedDuration = SignedDuration::from_secs(60);

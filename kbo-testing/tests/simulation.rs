@@ -337,28 +337,35 @@ fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
 
 #[test]
 fn no_node_starts_alone_after_an_undo_has_lost_a_controller_with_restored_data() {
-    let (who, what) = (Who::Node(0), FaultKind::Reboot(Duration::from_secs(3000)));
-    let restore = act(RESTORE, vec![(When::Nth(Operation::Agree, 0), Fault { who, what })]);
-    let mut scenario = restored(Shape::new(0, 3, 0), restore);
-    scenario.acts.push(Act {
-        after: 900,
-        ..act(Job::RecoverWithoutFirst, vec![])
-    });
-    let played = play(&scenario);
-    let trace = played.trace.join("\n");
-    assert_eq!(played.broken, None, "{trace}");
-    let (before, since) = trace.split_once("RecoverWithoutFirst").unwrap();
-    assert!(before.contains("x2 is swapped back alone"), "{trace}");
-    assert!(!before.contains("is started alone"), "{trace}");
-    assert!(
-        before.contains("if x1 is gone for good, remove it from kbo.toml"),
-        "{trace}"
-    );
-    let (recovery, _) = since.split_once("== the end").unwrap();
-    assert!(
-        recovery.contains("x2 is started") && recovery.contains("x3 is started"),
-        "{trace}"
-    );
+    use FaultKind::{CentreDies, EngineRestarts, Interrupt, Reboot};
+    let long = Duration::from_secs(3000);
+    let cases = [
+        (Reboot(long), vec![]),
+        (EngineRestarts(long), vec![]),
+        (Reboot(long), vec![(500, CentreDies)]),
+        (Reboot(long), vec![(5, Interrupt), (6, Interrupt)]),
+    ];
+    for (loss, later) in cases {
+        let (who, after) = (Who::Node(0), |secs| When::AfterFault(Duration::from_secs(secs)));
+        let mut troubles = vec![(When::Nth(Operation::Start, 2), Fault { who, what: loss })];
+        troubles.extend(later.into_iter().map(|(secs, what)| (after(secs), Fault { who, what })));
+        let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, troubles));
+        scenario.acts.push(act(Job::RecoverWithoutFirst, vec![]));
+        scenario.acts[2].after = 900;
+        let played = play(&scenario);
+        let trace = played.trace.join("\n");
+        assert_eq!(played.broken, None, "{trace}");
+        let (before, since) = trace.split_once("RecoverWithoutFirst").unwrap();
+        assert!(
+            before.contains("x2 is swapped back alone") && !before.contains("is started alone"),
+            "{trace}"
+        );
+        let (recovery, _) = since.split_once("== the end").unwrap();
+        assert!(
+            recovery.contains("x2 is started") && recovery.contains("x3 is started"),
+            "{trace}"
+        );
+    }
 }
 
 const CONTROLLER: Who = Who::Node(3);

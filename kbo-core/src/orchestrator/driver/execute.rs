@@ -365,6 +365,9 @@ impl Run<'_> {
     }
 
     async fn end(&self, phase: Phase) -> Option<Rotation> {
+        if phase == Phase::Stuck {
+            Box::pin(self.undo().tell_of_lost_controllers()).await;
+        }
         Box::pin(self.name_companions_down()).await;
         self.backup().abandon_unfinished().await;
         Box::pin(self.harm().stand_down(phase)).await;

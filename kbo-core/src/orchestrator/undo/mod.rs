@@ -7,6 +7,7 @@ pub(super) mod bad_journals;
 mod companions;
 pub(super) mod dead_runs;
 mod left_down;
+mod lost_controllers;
 pub(super) mod recovery;
 mod removed;
 mod rounds;

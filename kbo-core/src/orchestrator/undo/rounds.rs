@@ -521,7 +521,9 @@ impl Undo<'_> {
                 let left = others.join(", ");
                 let mut next = format!("{node} still has to: {left}; run `kbo recover` once it answers");
                 if self.may_have_restored_metadata(&node) {
-                    next += &format!("; if {node} is gone for good, remove it from kbo.toml first");
+                    next += &format!(
+                        "; if {node} is gone for good, first switch it off, and remove or replace it in kbo.toml"
+                    );
                 } else {
                     next += " (its agent may do this earlier)";
                 }

@@ -55,8 +55,12 @@ impl Undo<'_> {
 
     /// The same for nodes that are known not to answer. Those that still do not are left out.
     pub(super) async fn glance_at(&self, nodes: Vec<&NodeName>) -> Looks {
+        self.look_within(GLANCE, nodes).await
+    }
+
+    pub(super) async fn look_within(&self, limit: Duration, nodes: Vec<&NodeName>) -> Looks {
         let looks = nodes.into_iter().map(|name| async move {
-            let now = self.o.within(GLANCE, self.run.window().look(name)).await?.ok()?;
+            let now = self.o.within(limit, self.run.window().look(name)).await?.ok()?;
             Some((name.clone(), now))
         });
         Looks(
@@ -105,23 +109,10 @@ impl Undo<'_> {
             Box::pin(self.claim_all_but(&BTreeSet::new(), &claim)).await;
         }
         let unclaimed = self.state().unclaimed.clone();
-        if claim.undoing && unclaimed.iter().any(|name| self.may_have_restored_metadata(name)) {
-            // Once this process has ended, the agents would take that controller's silence for a stop.
-            let claim = Claim {
-                running_voters: 0,
-                ..claim
-            };
-            Box::pin(self.claim_all_but(&unclaimed, &claim)).await;
-        }
+        Box::pin(self.tell_if_a_controller_is_among(&unclaimed)).await;
     }
 
-    /// Whether it is a controller that may have run on the data of the restore, and may still have them.
-    pub(super) fn may_have_restored_metadata(&self, name: &NodeName) -> bool {
-        let is_replaced = self.run.replaced_voters().iter().any(|voter| voter.name == *name);
-        is_replaced && self.entries.may_run_since_its_start(name) && self.has_to_swap_back(name)
-    }
-
-    async fn claim_all_but(&self, left_out: &BTreeSet<NodeName>, claim: &Claim) {
+    pub(super) async fn claim_all_but(&self, left_out: &BTreeSet<NodeName>, claim: &Claim) {
         let claims = self.run.on_claimed(
             |_, name| !left_out.contains(name),
             |name, node| async move { self.ask_claim(&name, &*node, claim).await },
