@@ -61,9 +61,10 @@ impl<H: Host> Agent<H> {
             if left.is_some() {
                 duty.left = left;
             }
-            if !controllers.is_empty() {
-                duty.wait_for = controllers;
-            }
+            // A repeated stop may find some of them down already.
+            duty.wait_for.extend(controllers);
+            duty.wait_for.sort();
+            duty.wait_for.dedup();
         })?;
         outcome
     }
