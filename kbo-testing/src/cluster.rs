@@ -483,6 +483,7 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         made: 0,
         stopped_by_hand: false,
         started_by_another: false,
+        stopped_without_controllers: false,
         since: Duration::ZERO,
         listened_until: Duration::ZERO,
         stopping: None,

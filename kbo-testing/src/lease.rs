@@ -157,6 +157,7 @@ pub(super) fn run_container(node: &mut NodeState, now: std::time::Duration) {
     node.started_by_another = false;
     node.fell = false;
     node.ran_on_restored = restored;
+    node.stopped_without_controllers &= restored;
     if node.wipes {
         node.wipe(now);
     }

@@ -226,6 +226,8 @@ pub struct NodeState {
     pub(super) stopped_by_hand: bool,
     /// Whether something other than kbo has started it.
     pub(super) started_by_another: bool,
+    /// Whether no controller was up when kbo stopped it. A start on restored data does not reset this.
+    pub(super) stopped_without_controllers: bool,
     /// Time at which the container entered its current state.
     pub(super) since: Duration,
     /// The end of the last process that had come to listen.

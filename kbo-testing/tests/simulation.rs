@@ -100,7 +100,8 @@ fn a_rolling_restart_stops_no_controller_after_another_one_has_died() {
 
 #[test]
 fn an_undo_starts_nothing_beside_a_node_that_its_engine_has_brought_back_on_restored_data() {
-    play_some(Scenario::reusing, [8577].into_iter());
+    play_some(Scenario::played, [29_525].into_iter());
+    play_some(Scenario::reusing, [8577, 98_297].into_iter());
     play_some(Scenario::of_a_topic, [23_324].into_iter());
     play_some(Scenario::of_a_stack, [22_513].into_iter());
 }
@@ -109,6 +110,11 @@ fn an_undo_starts_nothing_beside_a_node_that_its_engine_has_brought_back_on_rest
 fn a_recovery_leaves_down_what_an_operator_has_stopped_after_an_unrecorded_start() {
     play_some(Scenario::proven, [8346].into_iter());
     play_some(Scenario::of_services, [2936, 9315, 25_843, 64_796].into_iter());
+}
+
+#[test]
+fn a_broker_that_was_stopped_twice_waits_for_all_controllers_that_it_has_seen() {
+    play_some(Scenario::of_pods, [20_376].into_iter());
 }
 
 #[test]

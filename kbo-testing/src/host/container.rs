@@ -50,6 +50,9 @@ impl NodeContainer for FakeHost {
                 }
                 self.did(&mut world, "is being stopped");
                 let until = now + begin_stop(&mut world, &self.name, request.timeout, now);
+                let has_controller =
+                    (world.nodes.values()).any(|node| node.role.is_controller() && node.container.is_up());
+                self.node(&mut world).stopped_without_controllers |= !has_controller;
                 self.node(&mut world).stopped_by_kbo = true;
                 self.node(&mut world).is_kept_in_memory = true;
                 until - now
@@ -73,9 +76,12 @@ impl NodeContainer for FakeHost {
             ContainerState::Stopped => {}
             _ => return Ok(StartOutcome::AlreadyRunning),
         }
-        match self.alone.load(Ordering::Relaxed) {
-            true => world.check_start_alone(&self.name, now),
-            false => world.check_start(&self.name, now),
+        // An agent that undoes a run without its journal puts a broker back as it was found, also without controllers.
+        let has_seized = self.seat.as_ref().is_some_and(|seat| seat.objection(true).is_none());
+        if self.alone.load(Ordering::Relaxed) || has_seized && world.nodes[&self.name].stopped_without_controllers {
+            world.check_start_alone(&self.name, now);
+        } else {
+            world.check_start(&self.name, now);
         }
         if self.node(&mut world).between.is_some() {
             world.violate(format!("{} was started on a mixture of old and new data", self.name));

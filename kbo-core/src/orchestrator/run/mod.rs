@@ -409,7 +409,7 @@ impl<'a> Run<'a> {
     }
 
     /// The controllers, if all of them get other log dirs.
-    pub(crate) fn replaced_voters(&self) -> Vec<&Node> {
+    fn replaced_voters(&self) -> Vec<&Node> {
         let is_swapped = |name: &NodeName| {
             let mut steps = self.plan.steps();
             steps.any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == name && datasets.contains(&Dataset::Data)))
@@ -417,6 +417,10 @@ impl<'a> Run<'a> {
         let controllers = self.o.cluster.select(|node| node.role.is_controller());
         let are_replaced = self.plan.topics.is_none() && controllers.iter().all(|node| is_swapped(&node.name));
         if are_replaced { controllers } else { vec![] }
+    }
+
+    pub(crate) fn is_replaced_voter(&self, name: &NodeName) -> bool {
+        self.replaced_voters().iter().any(|voter| voter.name == *name)
     }
 
     /// How many controllers an agent has to reach now. A node alone has nobody to wait for.

@@ -11,10 +11,9 @@ use crate::orchestrator::run::hurry::HURRIED_END;
 use crate::ports::node::Claim;
 
 impl Undo<'_> {
-    /// Whether it is a controller that may have run on the data of the restore, and may still have them.
+    /// Whether it is a controller that may have the data of the restore. Its machine may start it on them even if kbo has not.
     pub(super) fn may_have_restored_metadata(&self, name: &NodeName) -> bool {
-        let is_replaced = self.run.replaced_voters().iter().any(|voter| voter.name == *name);
-        is_replaced && self.entries.may_run_since_its_start(name) && self.has_to_swap_back(name)
+        self.run.is_replaced_voter(name) && self.has_to_swap_back(name)
     }
 
     /// Tells all nodes but the `silent` ones.

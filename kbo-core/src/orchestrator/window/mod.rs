@@ -350,6 +350,10 @@ impl WindowWatch<'_> {
                 Step::Stop { node } => Some(node),
                 Step::Start { node } if swaps_back && looks.is_up(node) => self.plan.companion_of(step),
                 Step::SwapBack { node, .. } if looks.is_up(node) && self.is_on_trial(node).await => Some(node),
+                // Its machine may start it at any time, and it would overwrite the metadata of the others.
+                Step::SwapBack { node, .. } if looks.of(node).is_none() && self.run.is_replaced_voter(node) => {
+                    Some(node)
+                }
                 _ => None,
             }
         });
