@@ -406,10 +406,6 @@ fn paths(node: Member<'_>) -> BTreeMap<Dataset, Vec<String>> {
 
 /// A node that has been running for an hour.
 fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
-    let paths = paths(node);
-    let live = paths
-        .iter()
-        .map(|(set, paths)| (*set, images(node.name(), *set, paths.len(), id)));
     NodeState {
         role: node.role().unwrap_or(Role::Broker),
         companion: node.role().is_none().then_some(id),
@@ -441,8 +437,8 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         rack: (shape.racks > 0).then(|| format!("rack{}", usize::try_from(id).unwrap_or(0) % shape.racks)),
         cluster_id: CLUSTER_ID.parse().expect("a cluster id"),
         container: ContainerState::Running,
-        live: live.collect(),
-        paths,
+        live: live_images(node, id),
+        paths: paths(node),
         stop_takes: Duration::from_secs(if node.role().is_some_and(Role::is_broker) { 8 } else { 1 }),
         boots_in: Duration::from_secs(2),
         tells_progress: false,
@@ -505,6 +501,12 @@ fn running(node: Member<'_>, id: i32, shape: Shape) -> NodeState {
         lease: None,
         alone: None,
     }
+}
+
+fn live_images(node: Member<'_>, id: i32) -> BTreeMap<Dataset, Vec<Option<Image>>> {
+    let dirs = paths(node).into_iter();
+    dirs.map(|(set, paths)| (set, images(node.name(), set, paths.len(), id)))
+        .collect()
 }
 
 fn images(name: &NodeName, dataset: Dataset, dirs: usize, id: i32) -> Vec<Option<Image>> {
