@@ -520,7 +520,7 @@ impl Undo<'_> {
             if !others.is_empty() {
                 let left = others.join(", ");
                 let mut next = format!("{node} still has to: {left}; run `kbo recover` once it answers");
-                if self.may_have_restored_metadata(&node) {
+                if self.may_have_restored_metadata(&node) && self.o.cluster.start_order().len() > 1 {
                     next += &format!(
                         "; if {node} is gone for good, first switch it off, and remove or replace it in kbo.toml"
                     );
