@@ -19,6 +19,9 @@ pub(super) const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
+/// A process that notices a deadline this much too late was suspended.
+const OVERSLEPT: Duration = Duration::from_secs(10);
+
 impl Orchestrator {
     /// The transport of a node.
     pub(super) fn transport(&self, name: &NodeName) -> Result<Arc<dyn NodeTransport>, NodeError> {
@@ -144,6 +147,18 @@ impl Orchestrator {
             result = work => Some(result),
             () = self.clock.expire(limit) => None,
         }
+    }
+
+    /// The result of `ask`, which may be repeated and takes at most `limit`. Only a process that was suspended outlasts that. Its answers
+    /// are lost or outdated, and the nodes may have gone on alone, so it asks again.
+    pub(super) async fn while_awake<F: Future>(&self, limit: Duration, ask: impl Fn() -> F) -> F::Output {
+        let from = self.clock.monotonic();
+        let answer = ask().await;
+        if self.elapsed(from) <= limit + OVERSLEPT {
+            return answer;
+        }
+        drop(answer);
+        ask().await
     }
 
     /// The time that has passed since a reading of the monotonic clock.

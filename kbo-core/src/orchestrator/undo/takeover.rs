@@ -60,7 +60,7 @@ impl Undo<'_> {
 
     pub(super) async fn look_within(&self, limit: Duration, nodes: Vec<&NodeName>) -> Looks {
         let looks = nodes.into_iter().map(|name| async move {
-            let now = self.o.within(limit, self.run.window().look(name)).await?.ok()?;
+            let now = self.run.window().look_within(limit, name).await?.ok()?;
             Some((name.clone(), now))
         });
         Looks(
@@ -74,7 +74,8 @@ impl Undo<'_> {
 
     /// Examines a container, with one deadline and no retry.
     pub(crate) async fn look_once(&self, name: &NodeName) -> Result<ContainerNow, NodeError> {
-        self.in_time(name, self.run.window().look(name)).await
+        let look = || async { self.in_time(name, self.run.window().look(name)).await };
+        self.o.while_awake(self.o.settings.node_timeout, look).await
     }
 
     pub(crate) async fn in_time<T>(
@@ -100,14 +101,13 @@ impl Undo<'_> {
     /// Claims the nodes for an undo. It is fine if they have undone their part already, or are doing so. A node that
     /// cannot be claimed now will fail in its steps.
     pub(super) async fn claim_for_undo(&self) {
-        let (from, silent) = (self.o.clock.monotonic(), self.run.absences().silent.clone());
+        let silent = self.run.absences().silent.clone();
         let claim = self.run.claim_of(!self.entries.is_kept()).await;
-        self.claim_all_but(&BTreeSet::new(), &claim).await;
-        // Only a process that was suspended outlasts the deadline. The answers are lost, and the nodes may have gone on alone.
-        if self.o.elapsed(from) > self.o.settings.node_timeout + KNOWN_SILENT {
-            self.run.absences().silent = silent;
-            Box::pin(self.claim_all_but(&BTreeSet::new(), &claim)).await;
-        }
+        let claim_all = || async {
+            self.run.absences().silent.clone_from(&silent);
+            self.claim_all_but(&BTreeSet::new(), &claim).await;
+        };
+        Box::pin(self.o.while_awake(self.o.settings.node_timeout, claim_all)).await;
         let unclaimed = self.state().unclaimed.clone();
         Box::pin(self.tell_if_a_controller_is_among(&unclaimed)).await;
     }

@@ -123,10 +123,21 @@ impl WindowWatch<'_> {
     /// Inspects the container of a node that has just answered. The deadline is short, since the cluster may be down
     /// meanwhile.
     pub(crate) async fn look_briefly(&self, node: &NodeName) -> Result<ContainerNow, NodeError> {
-        self.o.within(BRIEFLY, self.look(node)).await.ok_or_else(|| {
+        self.look_within(BRIEFLY, node).await.ok_or_else(|| {
             let text = format!("{node} did not report its state within {} s", BRIEFLY.as_secs());
             NodeError::new(NodeErrorKind::TimedOut, text)
         })?
+    }
+
+    /// `None` if the node does not answer in time.
+    pub(crate) async fn look_within(
+        &self,
+        limit: Duration,
+        node: &NodeName,
+    ) -> Option<Result<ContainerNow, NodeError>> {
+        self.o
+            .while_awake(limit, || self.o.within(limit, self.look(node)))
+            .await
     }
 
     /// Inspects a node's container and remembers the result.
