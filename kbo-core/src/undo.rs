@@ -268,8 +268,8 @@ pub fn undo_steps(entries: &[Entry], cluster: &Cluster) -> Vec<Step> {
         let swapped = history
             .swapped
             .iter()
-            // The recovery of a restore of topics has seen that such a broker does not run.
-            .filter(|(node, _)| plan.topics.is_none() || cluster.member(node).is_some())
+            // A recovery reports members that are no longer in kbo.toml, and goes on without them.
+            .filter(|(node, _)| cluster.member(node).is_some())
             .map(|(node, datasets)| (node.clone(), datasets.clone()));
         if !planted::is(Planted::NothingSwappedBack) {
             steps.extend(swapped.map(|(node, datasets)| Step::SwapBack { node, datasets }));

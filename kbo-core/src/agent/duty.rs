@@ -53,7 +53,8 @@ pub struct Duty {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<String>,
-    /// Whether an agent has begun to swap back without its client, and no client has started the container since.
+    /// Whether the node may have its old data while a controller still has the restored ones: an agent has begun to swap back without
+    /// its client, or the client has lost a controller. A start by a client ends that.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub taken_back: bool,
@@ -131,6 +132,12 @@ impl Duty {
         self.left = self.left.take().or(left);
         self.alone = self.alone.take().or(alone);
         self.owner = owner.or(self.owner.take());
+    }
+
+    /// A controller may return on restored data at any time, so only a client may start the container, whatever data it has by then.
+    pub(super) fn lose_voters(&mut self) {
+        self.voters.clear();
+        self.taken_back |= self.turn.with_controllers && self.start;
     }
 
     /// Whether the container has to stop for the undo, because it has data of the run or may have read them.

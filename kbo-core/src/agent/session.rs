@@ -315,7 +315,7 @@ impl<H: Host> Agent<H> {
                 self.leases.note(&duty.run, duty.grace, |duty| {
                     duty.agreed = false;
                     if claim.running_voters == 0 {
-                        duty.voters.clear();
+                        duty.lose_voters();
                     }
                 })?;
             }

@@ -257,7 +257,7 @@ pub(super) async fn carry_out(
     started
 }
 
-/// Whether Kafka is to start on data that this agent or an earlier one swaps back.
+/// Whether Kafka is to start on its old data while other nodes may still have the restored ones.
 fn has_to_settle(node: &dyn Host, duty: &Duty) -> bool {
     let is_swapped_back = duty.is_on_trial() || duty.taken_back;
     is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Mistake::StartBesideRestored)

@@ -1,5 +1,7 @@
 //! Plays the seeds of the simulation that belong to every test run. `KBO_SIM_FIRST` and `KBO_SIM_SEEDS` select others.
 
+mod lost_controllers;
+
 use std::time::Duration;
 
 use kbo_core::agent::Operation;
@@ -151,6 +153,11 @@ fn a_journal_stays_usable_if_the_undo_of_a_topic_could_not_write_one_line() {
 #[test]
 fn an_undo_that_was_suspended_during_its_claims_asks_the_nodes_again() {
     play_some(Scenario::of_a_topic, [90_243].into_iter());
+}
+
+#[test]
+fn an_undo_that_was_suspended_while_it_looked_at_the_nodes_looks_again() {
+    play_some(Scenario::played, [85_102].into_iter());
 }
 
 #[test]
@@ -339,39 +346,6 @@ fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
     let trace = played.trace.join("\n");
     assert_eq!(played.broken, None, "{trace}");
     assert!(trace.contains("b1 is swapped back alone"), "{trace}");
-}
-
-#[test]
-fn no_node_starts_alone_after_an_undo_has_lost_a_controller_with_restored_data() {
-    use FaultKind::{CentreDies, EngineRestarts, Interrupt, Reboot};
-    let long = Duration::from_secs(3000);
-    let cases = [
-        (Reboot(long), vec![]),
-        (EngineRestarts(long), vec![]),
-        (Reboot(long), vec![(500, CentreDies)]),
-        (Reboot(long), vec![(5, Interrupt), (6, Interrupt)]),
-    ];
-    for (loss, later) in cases {
-        let (who, after) = (Who::Node(0), |secs| When::AfterFault(Duration::from_secs(secs)));
-        let mut troubles = vec![(When::Nth(Operation::Start, 2), Fault { who, what: loss })];
-        troubles.extend(later.into_iter().map(|(secs, what)| (after(secs), Fault { who, what })));
-        let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, troubles));
-        scenario.acts.push(act(Job::RecoverWithoutFirst, vec![]));
-        scenario.acts[2].after = 900;
-        let played = play(&scenario);
-        let trace = played.trace.join("\n");
-        assert_eq!(played.broken, None, "{trace}");
-        let (before, since) = trace.split_once("RecoverWithoutFirst").unwrap();
-        assert!(
-            before.contains("x2 is swapped back alone") && !before.contains("is started alone"),
-            "{trace}"
-        );
-        let (recovery, _) = since.split_once("== the end").unwrap();
-        assert!(
-            recovery.contains("x2 is started") && recovery.contains("x3 is started"),
-            "{trace}"
-        );
-    }
 }
 
 const CONTROLLER: Who = Who::Node(3);

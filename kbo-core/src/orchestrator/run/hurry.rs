@@ -28,7 +28,8 @@ impl Run<'_> {
             return Event::Interrupted;
         }
         let grace = self.o.settings.lease_grace.as_secs();
-        let hint = format!("each node undoes its own part {grace} s after kbo is gone, and `kbo recover` the rest");
+        let hint =
+            format!("run `kbo recover`; without it, each node undoes what it safely can {grace} s after kbo is gone");
         let message = "aborted because kbo was interrupted twice".to_owned();
         self.add_failure("undo the run", None, message, Some(hint));
         Event::UndoFailed
