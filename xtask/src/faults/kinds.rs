@@ -1,11 +1,11 @@
 //! The faults: how to inject and remove each one, and what the machine needs for it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::network;
 use super::stage::Stage;
+use super::{machine, network};
 use crate::e2e::disks::inside;
 use crate::e2e::kbo::Running;
 use crate::e2e::{nodes, system};
@@ -95,6 +95,9 @@ const RUNS: &[&str] = &["start", "preflight", "archiving", "staging", "settling"
 /// One phase for each kind of run, for faults that affect a run from its start.
 const WHOLE: &[&str] = &["preflight", "rotation", "staging", "recover"];
 
+/// The controller that a fault hits. The others hit [`Stage::node`], which is a broker.
+const CONTROLLER: &str = "kafka-controller-3";
+
 const NONE: Fault = Fault {
     name: "none",
     what: "nothing",
@@ -127,14 +130,9 @@ pub(super) const FAULTS: &[Fault] = &[
         held: true,
         awaits_recovery: true,
         plant: |stage, run| {
-            nodes::signal_agents(&stage.world.lab, "kafka-controller-3", "-KILL")?;
+            nodes::signal_agents(&stage.world.lab, CONTROLLER, "-KILL")?;
             run.signal("-KILL")?;
-            // The other agents would have started their nodes by then.
-            std::thread::sleep(Duration::from_secs(60));
-            match stage.down().len() {
-                5 => Ok(()),
-                down => bail!("{down} nodes are down, and not the five beside the controller with restored data"),
-            }
+            stay_down(stage, 5)
         },
         ..NONE
     },
@@ -303,7 +301,7 @@ pub(super) const FAULTS: &[Fault] = &[
         plant: |stage, _| {
             stage.inside("tr '\\0' ' ' < /proc/$(pgrep -x dockerd)/cmdline > /tmp/dockerd; pkill -KILL -x dockerd")
         },
-        lift: start_engine,
+        lift: |stage| machine::start_engine(stage, &stage.node),
         ..NONE
     },
     Fault {
@@ -328,7 +326,23 @@ pub(super) const FAULTS: &[Fault] = &[
         what: "a node reboots: all its processes killed, and those of a boot started",
         phases: NODE,
         ends_kafka: true,
-        plant: reboot,
+        plant: |stage, _| {
+            machine::switch_off(stage, &stage.node)?;
+            machine::boot(stage, &stage.node)
+        },
+        ..NONE
+    },
+    Fault {
+        name: "controller-lost",
+        what: "a controller's machine off until a minute after the run, and then booted with the restored data",
+        phases: &["proving"],
+        held: true,
+        awaits_recovery: true,
+        plant: |stage, _| machine::switch_off(stage, CONTROLLER),
+        lift: |stage| {
+            let have_waited = stay_down(stage, 6);
+            machine::boot(stage, CONTROLLER).and(have_waited)
+        },
         ..NONE
     },
     Fault {
@@ -457,6 +471,16 @@ pub(super) const FAULTS: &[Fault] = &[
     },
 ];
 
+/// Fails unless so many nodes are still down when their agents would have started them.
+fn stay_down(stage: &Stage, expected: usize) -> Result<()> {
+    std::thread::sleep(Duration::from_secs(60));
+    let down = stage.down().len();
+    if down != expected {
+        bail!("{down} nodes are down and not {expected}, although a controller has the restored data");
+    }
+    Ok(())
+}
+
 /// Returns a script that fills a disk except for `left` bytes. This includes the space reserved for root, but not the
 /// clusters that ext4 reserves.
 fn full(mount: &str, left: u64) -> String {
@@ -490,15 +514,6 @@ fn later(mount: &str) -> String {
     format!("/tmp/kbo-thaw{}", mount.replace('/', "-"))
 }
 
-/// Starts the engine with its original arguments, unless it is running.
-fn start_engine(stage: &Stage) -> Result<()> {
-    stage.inside(
-        "pgrep -x dockerd > /dev/null && exit 0\n\
-         setsid $(cat /tmp/dockerd) > /tmp/dockerd.log 2>&1 < /dev/null &\n\
-         for i in $(seq 300); do docker --host unix:///var/run/docker.sock version > /dev/null 2>&1 && exit 0; sleep 0.1; done; exit 1",
-    )
-}
-
 /// Runs a script for each copy of the agent on the node, whose path is `$program`. Fails if there is none.
 fn with_agent(stage: &Stage, script: &str) -> Result<()> {
     stage.inside(&format!(
@@ -506,30 +521,4 @@ fn with_agent(stage: &Stage, script: &str) -> Result<()> {
          [ -n \"$programs\" ] || exit 1\n\
          for program in $programs; do {script} || exit 1; done"
     ))
-}
-
-/// Takes the network down, kills all processes, and starts what the machine would start at boot. The page cache survives
-/// that. Cgroups would not survive a real boot, and those of version 1 keep even a killed process while they are frozen.
-fn reboot(stage: &Stage, _: &Running) -> Result<()> {
-    stage.inside(
-        "tr '\\0' ' ' < /proc/$(pgrep -x dockerd)/cmdline > /tmp/dockerd\n\
-         cgroup=$(sed -n 's/.*:freezer://p' /proc/$(pgrep -nx java)/cgroup 2>/dev/null || true)\n\
-         ip link set eth0 down\n\
-         kill -9 -1 || true\n\
-         (echo THAWED > /sys/fs/cgroup/freezer$cgroup/freezer.state) 2>/dev/null || true\n\
-         sleep 3\n\
-         umount /run/docker/netns/* 2>/dev/null || true\n\
-         rm -rf /run/docker* /run/containerd /run/sshd.pid\n\
-         ip link set eth0 up\n\
-         setsid $(command -v sshd) -D -e -f /etc/kbo-lab/sshd_config > /tmp/sshd.log 2>&1 < /dev/null &",
-    )?;
-    start_engine(stage)?;
-    let begun = Instant::now();
-    while inside(&stage.world, &stage.node, "pgrep -x sshd > /dev/null").is_err() {
-        if begun.elapsed() > Duration::from_secs(10) {
-            bail!("sshd on {} does not start after the reboot", stage.node);
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
 }

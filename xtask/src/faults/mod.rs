@@ -3,6 +3,7 @@
 pub(crate) mod frozen;
 mod judge;
 mod kinds;
+mod machine;
 mod network;
 mod phases;
 mod proxy;
