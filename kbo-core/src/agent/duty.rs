@@ -134,7 +134,7 @@ impl Duty {
         self.owner = owner.or(self.owner.take());
     }
 
-    /// A controller may return on restored data at any time, so only a client may start the container, whatever data it has by then.
+    /// A controller may return on restored data at any time, so only a client may start Kafka, whatever data it has by then.
     pub(super) fn lose_voters(&mut self) {
         self.voters.clear();
         self.taken_back |= self.turn.with_controllers && self.start;

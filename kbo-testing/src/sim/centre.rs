@@ -164,9 +164,14 @@ pub(super) fn orchestrator(stage: &Arc<Stage>, centre: &Centre, store: MemorySto
 }
 
 /// Takes the first node out of the configuration.
-pub(super) fn forget_first(orchestrator: &mut Orchestrator) {
+pub(super) fn forget_first(orchestrator: &mut Orchestrator, job: Job) {
     let mut nodes = orchestrator.cluster.start_order().to_vec();
-    orchestrator.nodes.remove(&nodes.remove(0).name);
+    let first = nodes.remove(0);
+    orchestrator.nodes.remove(&first.name);
+    if job == Job::RecoverWithFirstReplaced {
+        let name = "x9".parse().expect("a valid name");
+        nodes.push(Node { name, ..first });
+    }
     orchestrator.cluster = Cluster::new(nodes, None).expect("the other nodes are a cluster");
 }
 
@@ -191,7 +196,10 @@ pub(super) async fn command(orchestrator: &Orchestrator, job: Job, proven: Optio
 type Under<'a> = (&'a dyn StoreLock, Option<&'a FakeCluster>);
 
 async fn under_lock(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ended {
-    if matches!(job, Job::Recover | Job::RecoverWithoutFirst) {
+    if matches!(
+        job,
+        Job::Recover | Job::RecoverWithoutFirst | Job::RecoverWithFirstReplaced
+    ) {
         return match orchestrator.recover().await {
             Ok(recovered) => Ended::of_recovery(&recovered),
             Err(_) => Ended::with(Outcome::Failed),
@@ -280,7 +288,9 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ende
             run(orchestrator, orchestrator.prepare_format(&request), lock, None).await
         }
         Job::Deploy => deploying::deploy(orchestrator).await,
-        Job::Recover | Job::RecoverWithoutFirst | Job::Produce => Ended::with(Outcome::Done),
+        Job::Recover | Job::RecoverWithoutFirst | Job::RecoverWithFirstReplaced | Job::Produce => {
+            Ended::with(Outcome::Done)
+        }
     }
 }
 

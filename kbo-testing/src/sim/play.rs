@@ -274,8 +274,8 @@ fn centre_of(number: usize, side: Side) -> Centre {
 fn sent(stage: &Arc<Stage>, centre: &Centre, store: MemoryStore, after: u64, job: Job) -> oneshot::Receiver<Ended> {
     let (end, ended) = oneshot::channel();
     let mut orchestrator = centre::orchestrator(stage, centre, store);
-    if job == Job::RecoverWithoutFirst {
-        centre::forget_first(&mut orchestrator);
+    if matches!(job, Job::RecoverWithoutFirst | Job::RecoverWithFirstReplaced) {
+        centre::forget_first(&mut orchestrator, job);
     }
     let (clock, of) = (stage.clock(), Arc::clone(stage));
     let is_beside = centre.side == Side::Beside;

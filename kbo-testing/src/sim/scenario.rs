@@ -85,6 +85,8 @@ pub enum Job {
     Recover,
     /// The same, with a kbo.toml that lacks the first node
     RecoverWithoutFirst,
+    /// The same, with a kbo.toml that has an unreachable node of another name in its place
+    RecoverWithFirstReplaced,
     /// `kbo rotate`
     Rotate,
     /// `kbo previous restore` of the most recently replaced data

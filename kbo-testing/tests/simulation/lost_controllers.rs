@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use kbo_core::agent::Operation;
+use kbo_core::machine::Operation::Stop;
 use kbo_testing::Shape;
-use kbo_testing::sim::FaultKind::{CentreDies, EngineRestarts, Interrupt, Reboot};
+use kbo_testing::sim::FaultKind::{AgentsKilled, Away, CentreDies, EngineRestarts, Interrupt, Reboot};
 use kbo_testing::sim::{Fault, FaultKind, Job, When, Who, play};
 
 use super::{RESTORE, act, restored};
@@ -54,8 +55,11 @@ fn no_node_starts_alone_after_its_agent_has_swapped_it_back() {
 #[test]
 fn no_node_starts_alone_after_kbo_has_swapped_it_back() {
     let first_swap_back = When::Nth(Operation::SwapBack, 0);
-    let trace = others_wait(vec![(LAST_START, Interrupt), (first_swap_back, Reboot(LONG))], 900);
-    assert!(trace.contains("x2 is swapped back\n"), "{trace}");
+    let loss = vec![(LAST_START, Interrupt), (first_swap_back, Reboot(LONG))];
+    for later in [vec![], vec![(after(500), CentreDies)]] {
+        let trace = others_wait([loss.clone(), later].concat(), 900);
+        assert!(trace.contains("x2 is swapped back\n"), "{trace}");
+    }
 }
 
 #[test]
@@ -63,4 +67,44 @@ fn the_hint_can_be_followed_while_the_others_still_have_the_restored_data() {
     let trace = others_wait(vec![(LAST_START, Reboot(LONG))], 1);
     assert!(trace.contains("if x1 is gone for good, first switch it off"), "{trace}");
     assert!(!trace.contains("is swapped back"), "{trace}");
+}
+
+#[test]
+fn a_recovery_with_a_new_controller_starts_no_node_beside_one_that_runs_on_the_restored_data() {
+    let faults = [(0, Reboot(LONG)), (1, AgentsKilled), (1, Away(LONG)), (0, CentreDies)];
+    let troubles = faults.map(|(node, what)| {
+        (
+            LAST_START,
+            Fault {
+                who: Who::Node(node),
+                what,
+            },
+        )
+    });
+    let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, troubles.into()));
+    scenario.acts.push(act(Job::RecoverWithFirstReplaced, vec![]));
+    let played = play(&scenario);
+    let trace = played.trace.join("\n");
+    assert_eq!(played.broken, None, "{trace}");
+    assert!(
+        trace.contains("x3 is swapped back alone") && !trace.contains("is started alone"),
+        "{trace}"
+    );
+}
+
+#[test]
+fn a_removed_node_with_restored_data_is_named_although_it_was_down_before() {
+    let faults = [Reboot(LONG), CentreDies].map(|what| Fault {
+        who: Who::Node(0),
+        what,
+    });
+    let troubles = faults.map(|fault| (When::Nth(Operation::Swap, 2), fault));
+    let mut scenario = restored(Shape::new(0, 3, 0), act(RESTORE, troubles.into()));
+    scenario.acts.insert(1, act(Job::Power(Stop), vec![]));
+    scenario.acts.push(act(Job::RecoverWithoutFirst, vec![]));
+    let trace = play(&scenario).trace.join("\n");
+    assert!(
+        trace.contains("is no longer in kbo.toml: it may hold restored data"),
+        "{trace}"
+    );
 }

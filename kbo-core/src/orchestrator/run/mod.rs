@@ -408,13 +408,14 @@ impl<'a> Run<'a> {
         matches!(step, Step::Stop { .. }) && node.is_some_and(|node| node.role.is_controller())
     }
 
-    /// The controllers, if all of them get other log dirs.
+    /// The controllers, if all of them get other log dirs. One that has joined kbo.toml since the run began does not count.
     fn replaced_voters(&self) -> Vec<&Node> {
         let is_swapped = |name: &NodeName| {
             let mut steps = self.plan.steps();
             steps.any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == name && datasets.contains(&Dataset::Data)))
         };
-        let controllers = self.o.cluster.select(|node| node.role.is_controller());
+        let is_voter = |node: &Node| node.role.is_controller() && self.facts.prior.contains_key(&node.name);
+        let controllers = self.o.cluster.select(is_voter);
         let are_replaced = self.plan.topics.is_none() && controllers.iter().all(|node| is_swapped(&node.name));
         if are_replaced { controllers } else { vec![] }
     }

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::Undo;
+use super::takeover::KNOWN_SILENT;
+use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::orchestrator::run::hurry::HURRIED_END;
 use crate::ports::node::Claim;
@@ -34,8 +36,13 @@ impl Undo<'_> {
         }
         let members = self.o.cluster.members().map(|member| member.name());
         let restored: Vec<&NodeName> = members.filter(|name| self.may_have_restored_metadata(name)).collect();
-        // After a second Ctrl-C, that leaves time for the claims.
-        let looks = self.look_within(HURRIED_END / 2, restored.clone()).await;
+        let look = |limit| self.look_within(limit, restored.clone());
+        let looks = tokio::select! {
+            biased;
+            // That leaves time for the claims.
+            () = self.o.cancel.reached(Urgency::Hurry) => look(HURRIED_END / 2).await,
+            looks = look(KNOWN_SILENT) => looks,
+        };
         let silent = restored.into_iter().filter(|name| looks.of(name).is_none());
         self.tell_if_a_controller_is_among(&silent.cloned().collect()).await;
     }

@@ -31,16 +31,19 @@ impl Undo<'_> {
         if !unconfigured.is_empty() || !running.is_empty() {
             return false;
         }
-        for name in forgotten(&entries, cluster) {
-            let state = match swapped.contains(&name) {
-                true => {
-                    "it may hold restored data that the others lack; see that it is down, and never start it on its log dirs"
-                }
-                false => "it may be down, and kbo does not start it",
-            };
-            let run = self.run.id();
+        let run = self.run.id();
+        for name in &swapped {
             self.run.attend(format!(
-                "{name} was stopped by run {run} and is no longer in kbo.toml: {state}"
+                "{name} was changed by run {run} and is no longer in kbo.toml: it may hold restored data that the others lack; \
+                 see that it is down, and never start it on its log dirs"
+            ));
+        }
+        for name in forgotten(&entries, cluster)
+            .iter()
+            .filter(|name| !swapped.contains(name))
+        {
+            self.run.attend(format!(
+                "{name} was stopped by run {run} and is no longer in kbo.toml: it may be down, and kbo does not start it"
             ));
         }
         true

@@ -305,7 +305,12 @@ impl Undo<'_> {
             Attempt::LeftAlone => self.leave_alone(step, course).await,
             Attempt::Postponed(failure) => {
                 let node = step.node().cloned();
+                let known = course.away.len();
                 course.away.extend(node.clone().zip(failure));
+                // kbo may die while it waits for that node.
+                if course.away.len() > known {
+                    Box::pin(self.tell_if_a_controller_is_among(&course.away.keys().cloned().collect())).await;
+                }
                 held.extend(node);
                 course.pending.push(step.clone());
             }

@@ -16,7 +16,7 @@ use crate::ports::node::{
 };
 
 /// Deadline for a node that did not answer before.
-const KNOWN_SILENT: Duration = Duration::from_secs(10);
+pub(super) const KNOWN_SILENT: Duration = Duration::from_secs(10);
 
 /// Deadline for a look that is repeated while the cluster is down.
 const GLANCE: Duration = Duration::from_secs(2);
