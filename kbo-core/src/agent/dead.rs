@@ -1,10 +1,9 @@
 //! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
 use super::companion::Keeper;
-use super::holdouts::Holdouts;
 use super::host::Host;
 use super::session::Agent;
-use super::undo::{self, DutyOutcome};
+use super::undo::{self, DutyOutcome, Occasion};
 use crate::planted::{self, Planted};
 use crate::ports::node::{LeftUndone, NodeError};
 
@@ -63,9 +62,8 @@ impl<H: Host> Agent<H> {
             .filter(|duty| adopted.contains(&duty.run))
         {
             tracing::warn!(run = %duty.run, ?duty, "undoing a dead run");
-            // Nobody has watched the controllers since that run died. The client has reached their engines, and asks all nodes at once.
-            let (holdouts, limits) = (Holdouts::none(), &self.times.undo);
-            let carried = undo::carry_out(&self.node, &mut self.leases, &duty, &holdouts, limits, &*self.clock).await;
+            let (occasion, limits) = (Occasion::Claim, &self.times.undo);
+            let carried = undo::carry_out(&self.node, &mut self.leases, &duty, occasion, limits, &*self.clock).await;
             let keeper = Keeper {
                 node: &self.node,
                 duty: &duty,

@@ -23,7 +23,7 @@ use crate::whose::disturbance;
 /// Time limits of an undo by the agent.
 #[derive(Debug, Clone)]
 pub struct UndoLimits {
-    /// How long a broker waits for its controllers before it starts without them.
+    /// How long a broker waits for its controllers. If it has no client, it then starts without them.
     pub controllers: Duration,
     /// How long a node that has swapped back waits before it starts, so that the other nodes can swap back too.
     pub settle: Duration,
@@ -144,11 +144,11 @@ async fn undo_one(
     };
     if duty.agreed {
         // Only the run's journal tells whether all nodes have agreed. This one keeps its data and runs on them.
-        let started = start_again(node, leases, duty, limits, clock).await;
+        let started = start_again(node, leases, duty, Occasion::Alone(holdouts), limits, clock).await;
         keeper.keep_up(leases, started).await;
         return !leases.is_ours(run);
     }
-    let carried = carry_out(node, leases, duty, holdouts, limits, clock).await;
+    let carried = carry_out(node, leases, duty, Occasion::Alone(holdouts), limits, clock).await;
     match keeper.keep_up(leases, carried).await {
         DutyOutcome::Out { left_down, started } => {
             match left_down {
@@ -162,6 +162,15 @@ async fn undo_one(
         DutyOutcome::BySomebodyElse => true,
         DutyOutcome::Withheld | DutyOutcome::Failed(_) => false,
     }
+}
+
+/// Why a duty is carried out.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    /// The client has vanished.
+    Alone(&'a Holdouts),
+    /// A client without the run's journal has asked all nodes at once, after it had reached the engines of the controllers.
+    Claim,
 }
 
 /// Result of carrying out a duty.
@@ -187,7 +196,7 @@ pub(super) async fn carry_out(
     node: &dyn Host,
     leases: &mut Leases,
     duty: &Duty,
-    holdouts: &Holdouts,
+    occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> DutyOutcome {
@@ -222,7 +231,7 @@ pub(super) async fn carry_out(
             return DutyOutcome::BySomebodyElse;
         }
     }
-    if has_to_settle && let Err(outcome) = settle(leases, &duty, holdouts, limits, clock).await {
+    if has_to_settle && let Err(outcome) = settle(leases, &duty, occasion, limits, clock).await {
         return outcome;
     }
     // Nodes that the run has swapped already would take a controller that comes up earlier for one on restored data.
@@ -230,7 +239,7 @@ pub(super) async fn carry_out(
     if is_watched && !has_to_settle && !is_kept_for(limits.settle, leases, run, limits, clock).await {
         return DutyOutcome::BySomebodyElse;
     }
-    let started = start_again(node, leases, &duty, limits, clock).await;
+    let started = start_again(node, leases, &duty, occasion, limits, clock).await;
     if !matches!(started, DutyOutcome::Out { .. }) {
         return started;
     }
@@ -272,7 +281,7 @@ pub(super) fn awaits_controllers(node: &dyn Host, duty: &Duty) -> bool {
 async fn settle(
     leases: &Leases,
     duty: &Duty,
-    holdouts: &Holdouts,
+    occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), DutyOutcome> {
@@ -281,6 +290,9 @@ async fn settle(
     let until = clock.monotonic() + duty.grace.max(limits.settle * 3);
     let mut pause = limits.settle;
     while is_kept_for(pause, leases, run, limits, clock).await {
+        let Occasion::Alone(holdouts) = occasion else {
+            return Ok(());
+        };
         let running = holdouts.now().await;
         if running.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
@@ -300,6 +312,7 @@ async fn start_again(
     node: &dyn Host,
     leases: &mut Leases,
     duty: &Duty,
+    occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> DutyOutcome {
@@ -308,9 +321,7 @@ async fn start_again(
         return DutyOutcome::BySomebodyElse;
     }
     // This may take long, and somebody may take over in the meantime.
-    if duty.start && !controllers(node, leases, duty, limits, clock).await {
-        return DutyOutcome::BySomebodyElse;
-    }
+    let lacks_quorum = duty.start && !controllers(node, leases, duty, limits, clock).await;
     if !leases.seize(run) {
         return DutyOutcome::BySomebodyElse;
     }
@@ -320,7 +331,10 @@ async fn start_again(
         leases.yield_back(run);
         return DutyOutcome::Withheld;
     }
-    if duty.start {
+    // A client can tell a person. Without one, a restart policy may still bring the broker up once its controllers are there.
+    if lacks_quorum && matches!(occasion, Occasion::Claim) && node.companion().is_none() {
+        left_down = Some("it stays down, because its controllers do not come up; `kbo start` starts all".to_owned());
+    } else if duty.start {
         let tried = AtomicBool::new(false);
         match persist(limits, clock, "start", || {
             start_unless_stopped_by_another(node, duty, &tried)
@@ -503,8 +517,8 @@ where
     }
 }
 
-/// Waits until a majority of the controllers accepts connections, as a quorum requires. Returns false if somebody else
-/// has taken over the duty.
+/// Waits until a majority of the controllers accepts connections, as a quorum requires. Returns false if it does not come,
+/// or if somebody else has taken over the duty.
 async fn controllers(node: &dyn Host, leases: &Leases, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
     let until = clock.monotonic() + limits.controllers;
     let mut waited = false;
@@ -517,8 +531,8 @@ async fn controllers(node: &dyn Host, leases: &Leases, duty: &Duty, limits: &Und
             return true;
         }
         if clock.monotonic() > until {
-            tracing::error!(controllers = ?duty.wait_for, up, "controllers do not come up; starting without them");
-            return true;
+            tracing::error!(controllers = ?duty.wait_for, up, "controllers do not come up");
+            return false;
         }
         if !waited {
             tracing::warn!(controllers = ?duty.wait_for, up, "waiting for controllers");

@@ -161,6 +161,11 @@ fn an_undo_that_was_suspended_while_it_looked_at_the_nodes_looks_again() {
 }
 
 #[test]
+fn a_second_centre_starts_no_broker_whose_controllers_cannot_be_swapped_back() {
+    play_some(Scenario::reusing, [62_138].into_iter());
+}
+
+#[test]
 fn a_second_centre_does_not_undo_one_node_of_a_live_run() {
     play_some(Scenario::of_a_stack, [27_144].into_iter());
 }
