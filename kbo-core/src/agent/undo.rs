@@ -23,7 +23,7 @@ use crate::whose::disturbance;
 /// Time limits of an undo by the agent.
 #[derive(Debug, Clone)]
 pub struct UndoLimits {
-    /// How long a broker waits for its controllers. If it has no client, it then starts without them.
+    /// How long a broker waits for its controllers before it starts without them, or tells its client.
     pub controllers: Duration,
     /// How long a node that has swapped back waits before it starts, so that the other nodes can swap back too.
     pub settle: Duration,
@@ -169,7 +169,7 @@ async fn undo_one(
 pub(super) enum Occasion<'a> {
     /// The client has vanished.
     Alone(&'a Holdouts),
-    /// A client without the run's journal has asked all nodes at once, after it had reached the engines of the controllers.
+    /// A client without the run's journal asks all nodes at once. For a restore it has reached the engines of the controllers.
     Claim,
 }
 
@@ -331,10 +331,14 @@ async fn start_again(
         leases.yield_back(run);
         return DutyOutcome::Withheld;
     }
-    // A client can tell a person. Without one, a restart policy may still bring the broker up once its controllers are there.
-    if lacks_quorum && matches!(occasion, Occasion::Claim) && node.companion().is_none() {
-        left_down = Some("it stays down, because its controllers do not come up; `kbo start` starts all".to_owned());
-    } else if duty.start {
+    // The controllers may have failed to swap back. Without a client, a restart policy may still bring the broker up after them.
+    let is_told = matches!(occasion, Occasion::Claim) && awaits_controllers(node, duty);
+    if lacks_quorum && is_told && !node.state().await.is_ok_and(|state| state.is_up()) {
+        leases.yield_back(run);
+        let why = "too few controllers answer, so the broker stays down; mend them, then run `kbo recover` again";
+        return DutyOutcome::Failed(why.to_owned());
+    }
+    if duty.start {
         let tried = AtomicBool::new(false);
         match persist(limits, clock, "start", || {
             start_unless_stopped_by_another(node, duty, &tried)
