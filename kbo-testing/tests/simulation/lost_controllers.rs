@@ -5,7 +5,7 @@ use std::time::Duration;
 use kbo_core::agent::Operation;
 use kbo_core::machine::Operation::Stop;
 use kbo_testing::Shape;
-use kbo_testing::sim::FaultKind::{AgentsKilled, Away, CentreDies, EngineRestarts, Interrupt, Reboot};
+use kbo_testing::sim::FaultKind::{AgentsKilled, Away, CentreDies, CentreFrozen, EngineRestarts, Interrupt, Reboot};
 use kbo_testing::sim::{Fault, FaultKind, Job, When, Who, play};
 
 use super::{RESTORE, act, restored};
@@ -29,9 +29,9 @@ fn others_wait(troubles: Vec<(When, FaultKind)>, seconds: u64) -> String {
     let played = play(&scenario);
     let trace = played.trace.join("\n");
     assert_eq!(played.broken, None, "{trace}");
-    let (before, since) = trace.split_once("RecoverWithoutFirst").unwrap();
+    let (before, since) = trace.split_once("RecoverWithoutFirst").expect("the recovery begins");
     assert!(!before.contains("is started alone"), "{trace}");
-    let (recovery, _) = since.split_once("== the end").unwrap();
+    let (recovery, _) = since.split_once("== the end").expect("the play ends");
     for expected in ["x2 is started", "x3 is started", "RecoverWithoutFirst: Attention"] {
         assert!(recovery.contains(expected), "{expected}: {trace}");
     }
@@ -107,4 +107,29 @@ fn a_removed_node_with_restored_data_is_named_although_it_was_down_before() {
         trace.contains("is no longer in kbo.toml: it may hold restored data"),
         "{trace}"
     );
+}
+
+#[test]
+fn an_undo_that_was_suspended_first_stops_the_nodes_that_have_started_alone_meanwhile() {
+    let first_swap_back = When::Nth(Operation::SwapBack, 0);
+    let faults = [
+        (LAST_START, Interrupt),
+        (first_swap_back, Reboot(LONG)),
+        (first_swap_back, CentreFrozen(Duration::from_secs(400))),
+    ];
+    let troubles = faults.map(|(when, what)| {
+        (
+            when,
+            Fault {
+                who: Who::Node(0),
+                what,
+            },
+        )
+    });
+    let trace = play(&restored(Shape::new(0, 3, 0), act(RESTORE, troubles.into())))
+        .trace
+        .join("\n");
+    let (_, since) = trace.split_once("x3 is started alone").expect(&trace);
+    let (until_stop, _) = since.split_once("x3 is being stopped").expect(&trace);
+    assert!(!until_stop.contains("swap back"), "{trace}");
 }

@@ -313,6 +313,10 @@ impl Undo<'_> {
                 }
                 held.extend(node);
                 course.pending.push(step.clone());
+                // After that claim, no step would notice any more that nodes have gone on alone.
+                if course.away.len() > known && self.run.absences().lost {
+                    return Err(());
+                }
             }
             Attempt::Failed if self.run.absences().lost => return Err(()),
             Attempt::Failed => self.note(step, course).await?,
