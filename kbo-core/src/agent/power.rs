@@ -61,8 +61,10 @@ impl<H: Host> Agent<H> {
             if left.is_some() {
                 duty.left = left;
             }
-            // A repeated stop may find some of them down already.
-            duty.wait_for.extend(controllers);
+            // A repeated stop may find some of them down already. After the swap it may find some that only run for the restore.
+            if !was_to_start || duty.swapped.is_empty() {
+                duty.wait_for.extend(controllers);
+            }
             duty.wait_for.sort();
             duty.wait_for.dedup();
         })?;

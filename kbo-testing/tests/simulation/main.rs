@@ -166,6 +166,11 @@ fn a_second_centre_starts_no_broker_whose_controllers_cannot_be_swapped_back() {
 }
 
 #[test]
+fn a_broker_does_not_wait_for_a_controller_that_only_the_restore_has_started() {
+    play_some(Scenario::proven, [85_059].into_iter());
+}
+
+#[test]
 fn a_second_centre_does_not_undo_one_node_of_a_live_run() {
     play_some(Scenario::of_a_stack, [27_144].into_iter());
 }
