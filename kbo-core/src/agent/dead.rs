@@ -5,7 +5,8 @@ use super::host::Host;
 use super::session::Agent;
 use super::undo::{self, DutyOutcome, Occasion};
 use crate::planted::{self, Planted};
-use crate::ports::node::{LeftUndone, NodeError};
+use crate::ports::node::{LeftUndone, NodeError, NodeErrorKind};
+use crate::ports::owner::holder;
 
 impl<H: Host> Agent<H> {
     /// What dead runs have left here to be undone.
@@ -40,6 +41,34 @@ impl<H: Host> Agent<H> {
     pub(super) fn has_dead_restore(&self) -> Result<bool, NodeError> {
         let dead = self.leases.dead(&self.claimant(None))?;
         Ok(dead.iter().any(|(_, duty)| undo::awaits_controllers(&self.node, duty)))
+    }
+
+    /// Keeps runs off the data of a dead restore whose swap back has failed. The other nodes may have their old data by now, and
+    /// a later try would discard what Kafka has written here meanwhile.
+    ///
+    /// # Errors
+    /// Fails if there are such data, or if the leases cannot be read.
+    pub(super) fn refuse_data_of_the_dead(&self) -> Result<(), NodeError> {
+        for (slip, duty) in self.leases.dead(&self.claimant(None))? {
+            let (run, failure) = (&duty.run, self.given_up.get(&duty.run));
+            // A full disk may have kept the try out of the lease.
+            if !duty.has_data_to_return() || !duty.taken_back && failure.is_none() {
+                continue;
+            }
+            let text = format!(
+                "the node still has the data of an unfinished restore ({}): {}",
+                holder(run, duty.owner.as_ref()),
+                failure.map_or("its undo has not ended", String::as_str)
+            );
+            let folder = self.leases.shelf.folder_of(&slip);
+            let here = folder.map_or_else(String::new, |folder| format!(" (here in {folder})"));
+            let hint = format!(
+                "remove the cause and run `kbo recover`. If that is impossible, delete the files `lease-{run}-*` on all nodes{here}, and \
+                 restore a backup before anything starts Kafka"
+            );
+            return Err(NodeError::new(NodeErrorKind::State, text).hint(hint));
+        }
+        Ok(())
     }
 
     /// Undoes what dead runs have left here.

@@ -140,6 +140,11 @@ impl Duty {
         self.taken_back |= self.turn.with_controllers && self.start;
     }
 
+    /// Whether the undo has yet to swap data back.
+    pub(super) fn has_data_to_return(&self) -> bool {
+        !self.agreed && !self.swapped.is_empty()
+    }
+
     /// Whether the container has to stop for the undo, because it has data of the run or may have read them.
     pub(super) fn is_on_trial(&self) -> bool {
         !self.agreed && (!self.swapped.is_empty() || self.turn.on_trial && self.start)

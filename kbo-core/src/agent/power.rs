@@ -122,6 +122,7 @@ impl<H: Host> Agent<H> {
     /// Fails if the lease is lost or the node reports an error.
     pub async fn start(&mut self) -> Result<StartOutcome, NodeError> {
         self.own(None).await?;
+        self.refuse_data_of_the_dead()?;
         let outcome = self.node.start().await?;
         let left = self.left().await;
         let is_undoing = self.standing.claim.as_ref().is_some_and(|claim| claim.undoing);

@@ -326,6 +326,9 @@ impl<H: Host> Agent<H> {
             true => self.tell_dead().await?,
             false => self.undo_dead().await?,
         };
+        if claim.run.is_some() && !claim.undoing && !leaves_dead {
+            self.refuse_data_of_the_dead()?;
+        }
         let mut report = ClaimReport {
             undone,
             ..ClaimReport::default()

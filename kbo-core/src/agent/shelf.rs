@@ -57,6 +57,11 @@ pub trait Shelf: Send + Sync {
     /// Whether the agent that created it is alive.
     fn is_locked(&self, slip: &LeaseName) -> bool;
 
+    /// The folder in which a person finds a lease.
+    fn folder_of(&self, _slip: &LeaseName) -> Option<String> {
+        None
+    }
+
     /// Removes a lease. Succeeds if it no longer exists.
     fn remove(&mut self, slip: &LeaseName) -> Result<(), NodeError>;
 

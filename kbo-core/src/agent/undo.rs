@@ -8,7 +8,7 @@ use super::companion::Keeper;
 use super::duty::Duty;
 use super::holdouts::Holdouts;
 use super::host::Host;
-use super::leases::Leases;
+use super::leases::{Claimant, Leases};
 use crate::ids::RunId;
 use crate::inventory::Dataset;
 use crate::planted::{self, Mistake, Planted};
@@ -324,6 +324,12 @@ async fn start_again(
     let lacks_quorum = duty.start && !controllers(node, leases, duty, limits, clock).await;
     if !leases.seize(run) {
         return DutyOutcome::BySomebodyElse;
+    }
+    let mut dead = leases.dead(&Claimant::default()).unwrap_or_default().into_iter();
+    if duty.start && dead.any(|(_, other)| other.run != *run && other.taken_back && other.has_data_to_return()) {
+        leases.yield_back(run);
+        let why = "the node stays down, because it still has the data of an unfinished restore";
+        return DutyOutcome::Failed(why.to_owned());
     }
     let (mut left_down, mut started) = (None, None);
     if duty.start && !is_safe_to_start(node, duty, limits, clock).await {

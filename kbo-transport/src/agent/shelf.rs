@@ -192,6 +192,10 @@ impl Shelf for DiskShelf {
         Ok(found)
     }
 
+    fn folder_of(&self, slip: &LeaseName) -> Option<String> {
+        self.place(slip).parent().map(|folder| folder.display().to_string())
+    }
+
     fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError> {
         // Missing parent directories are left to staging. Created here, only our user could access them.
         let Some(folder) = self.folder.as_ref().filter(|folder| work::has_room_for(folder)) else {

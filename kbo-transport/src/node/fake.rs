@@ -28,6 +28,7 @@ struct Inner {
     calls: Vec<String>,
     stop_takes: Duration,
     failing_starts: u32,
+    fails_stops: bool,
     /// Definitions of containers that were created or set aside. `state` is the state of the node's own container.
     bodies: BTreeMap<String, Value>,
     has_image: bool,
@@ -46,6 +47,7 @@ impl FakeEngine {
             calls: Vec::new(),
             stop_takes: Duration::ZERO,
             failing_starts: 0,
+            fails_stops: false,
             bodies: BTreeMap::new(),
             has_image: true,
             broker: None,
@@ -128,6 +130,10 @@ impl FakeEngine {
 
     pub(crate) fn fail_starts(&self, times: u32) {
         self.inner.lock().unwrap().failing_starts = times;
+    }
+
+    pub(crate) fn fail_stops(&self, fails: bool) {
+        self.inner.lock().unwrap().fails_stops = fails;
     }
 }
 
@@ -220,6 +226,9 @@ impl Engine for FakeEngine {
         let takes = {
             let mut inner = self.inner.lock().unwrap();
             inner.calls.push(format!("stop {}", timeout.as_secs()));
+            if inner.fails_stops {
+                return Err(NodeError::new(NodeErrorKind::Engine, "the engine is not up"));
+            }
             inner.stop_takes
         };
         tokio::time::sleep(takes).await;
