@@ -94,7 +94,14 @@ impl Member<'_> {
         if own.trail.len() == TRAIL {
             own.trail.pop_front();
         }
-        own.trail.push_back((id, own.bytes));
+        let reached = own.bytes;
+        own.trail.push_back((id, reached));
+        // A slow reader that came here first would learn only at its next chunk that it has been overtaken.
+        for (number, other) in &mut state.readers {
+            if *number != self.number && other.trail.back().is_some_and(|(last, _)| *last == id) {
+                other.leaders.insert(self.number, (reached, Instant::now()));
+            }
+        }
         self.convoy.changed.notify_all();
         let begun = Instant::now();
         while is_first
@@ -158,6 +165,15 @@ mod tests {
             }
             drop(second);
         });
+    }
+
+    #[test]
+    fn a_reader_that_is_overtaken_follows_at_once() {
+        let convoy = Convoy::new(2 * SMALL, FOREVER);
+        let [slow, fast] = [convoy.join(), convoy.join()];
+        read(&slow, [0]);
+        read(&fast, [0, 1]);
+        assert!(fast.delay(&convoy.state(), u64::MAX).is_some());
     }
 
     #[test]
