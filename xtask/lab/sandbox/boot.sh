@@ -33,7 +33,8 @@ cd root
 mount -t proc proc proc
 mount --rbind /dev dev
 mount -t devpts -o newinstance,gid=5,ptmxmode=666 devpts dev/pts
-mount -t tmpfs tmpfs dev/shm
+# The default of half the memory is too little for `bench repository --in-memory`.
+mount -t tmpfs -o size=100% tmpfs dev/shm
 mount -t tmpfs -o mode=755 tmpfs run
 mkdir -p run/{lock,cgroup} data var/lib/docker
 for folder in /tmp /var/tmp /var/lab; do own "$run/disk$folder" $folder; done
