@@ -309,15 +309,21 @@ async fn an_agent_that_has_failed_to_undo_a_dead_run_tells_each_recovery_why() {
     assert_eq!(lab.engine.calls(), calls);
 }
 
+/// A node that runs on the data of a dead restore. Its agents try each step of an undo only once.
+async fn after_a_dead_restore() -> Lab {
+    let mut lab = Lab::new();
+    lab.limits.times.undo.retry = std::time::Duration::ZERO;
+    let node = lab.node();
+    on_trial(&lab, &node, 50).await;
+    lab.kill_agents().await;
+    drop(node);
+    lab
+}
+
 #[tokio::test]
 async fn no_run_begins_on_data_of_a_dead_restore_that_cannot_be_swapped_back() {
     for is_mended in [true, false] {
-        let mut lab = Lab::new();
-        lab.limits.times.undo.retry = std::time::Duration::ZERO;
-        let node = lab.node();
-        on_trial(&lab, &node, 50).await;
-        lab.kill_agents().await;
-        drop(node);
+        let lab = after_a_dead_restore().await;
         lab.engine.fail_stops(true);
         let second = lab.node();
         let refusal = assert_kind(second.claim(&another("ours")).await, NodeErrorKind::State);
@@ -347,12 +353,7 @@ async fn no_run_begins_on_data_of_a_dead_restore_that_cannot_be_swapped_back() {
 
 #[tokio::test]
 async fn the_lease_of_a_restart_starts_nothing_on_data_that_cannot_be_swapped_back() {
-    let mut lab = Lab::new();
-    lab.limits.times.undo.retry = std::time::Duration::ZERO;
-    let node = lab.node();
-    on_trial(&lab, &node, 50).await;
-    lab.kill_agents().await;
-    drop(node);
+    let lab = after_a_dead_restore().await;
     let (second, mut restart) = (lab.node(), another("ours"));
     restart.leaves_dead = true;
     second.claim(&restart).await.unwrap();
