@@ -1,7 +1,8 @@
 //! Keeps the readers of replicas so close together that one download serves them all.
 //!
 //! A reader *follows* another if that one has lately read the chunk at which it is. Whoever comes to a chunk first waits for its
-//! followers, and follows nobody meanwhile. So no two wait for each other. A restore takes as long as its slowest node in any case.
+//! followers, and follows nobody meanwhile. So no two wait for each other.
+//! Where all nodes have the same partitions, the waits cost nothing: a restore takes as long as its slowest node in any case.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
