@@ -1,9 +1,11 @@
 //! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
 use super::companion::Keeper;
+use super::duty::Duty;
 use super::host::Host;
 use super::session::Agent;
 use super::undo::{self, DutyOutcome, Occasion};
+use crate::inventory::Dataset;
 use crate::planted::{self, Planted};
 use crate::ports::node::{LeftUndone, NodeError, NodeErrorKind};
 use crate::ports::owner::holder;
@@ -19,10 +21,25 @@ impl<H: Host> Agent<H> {
             return Ok(vec![]);
         }
         // If the engine does not answer, the container may be running.
-        let is_up = self.glance().await.is_none_or(|now| now.state.is_up());
+        let now = self.glance().await;
+        let is_up = now.as_ref().is_none_or(|now| now.state.is_up());
+        let remedy = if now.is_some() {
+            "stop it by hand"
+        } else {
+            "bring its engine back"
+        };
         let told = dead.into_iter().map(|(_, duty)| {
-            let failure = self.given_up.get(&duty.run).cloned();
+            let mut failure = self.given_up.get(&duty.run).cloned();
+            let has_logs = duty.has_data_to_return() && duty.swapped.contains(&Dataset::Data);
+            let is_stuck = is_up && has_logs && self.node.companion().is_none() && failure.is_some();
+            if is_stuck && let Some(why) = &mut failure {
+                *why += &format!(
+                    "; Kafka may still run on the data of that run: {remedy}, or switch the node off and remove it from kbo.toml; then run \
+                     `kbo recover` again"
+                );
+            }
             LeftUndone {
+                is_stuck,
                 on_trial: is_up && !duty.swapped.is_empty() && !duty.agreed && failure.is_none(),
                 with_controllers: undo::awaits_controllers(&self.node, &duty) && failure.is_none(),
                 run: duty.run,
@@ -67,6 +84,45 @@ impl<H: Host> Agent<H> {
                  restore a backup before anything starts Kafka"
             );
             return Err(NodeError::new(NodeErrorKind::State, text).hint(hint));
+        }
+        Ok(())
+    }
+
+    /// Stops and swaps back what is on trial for dead runs. The rest of their undo stays in their leases.
+    ///
+    /// # Errors
+    /// Fails if the leases cannot be read. Other failures are [told](Self::tell_dead).
+    pub(super) async fn return_data_of_the_dead(&mut self) -> Result<(), NodeError> {
+        for (slip, duty) in self.leases.dead(&self.claimant(None))? {
+            if !duty.is_on_trial() || planted::is(Planted::DeadAreLeft) {
+                continue;
+            }
+            let adopted = match self.leases.adopt(&slip).await {
+                Ok(true) => self.leases.duties().into_iter().find(|held| held.run == duty.run),
+                Ok(false) => None,
+                Err(error) => {
+                    let why = format!("cannot take over its lease: {error}");
+                    self.given_up.insert(duty.run, why);
+                    None
+                }
+            };
+            let Some(mut duty) = adopted else { continue };
+            self.await_inherited_stop().await;
+            match undo::return_data(&self.node, &mut self.leases, &mut duty, &self.times.undo, &*self.clock).await {
+                Ok(()) => {
+                    // Only the client knows whether all nodes have got this far, so no heir of this agent may start Kafka.
+                    if let Err(error) = self.leases.note(&duty.run, duty.grace, Duty::lose_voters) {
+                        tracing::warn!(run = %duty.run, %error, "cannot record that the node waits for a client");
+                    }
+                    self.leases.put_aside(&duty.run);
+                    self.given_up.remove(&duty.run);
+                }
+                Err(DutyOutcome::Failed(why)) => {
+                    self.leases.abandon(&duty.run);
+                    self.given_up.insert(duty.run, why);
+                }
+                Err(_) => self.leases.abandon(&duty.run),
+            }
         }
         Ok(())
     }
@@ -128,6 +184,7 @@ impl<H: Host> Agent<H> {
                 left_down,
                 on_trial: false,
                 with_controllers: false,
+                is_stuck: false,
             });
         }
         Ok(undone)

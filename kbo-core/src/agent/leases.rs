@@ -6,7 +6,7 @@
 //! A lease is a journal whose entries each hold the complete [`Duty`]. An entry is durable before the step that it
 //! describes. The holder keeps the file locked, which tells a live holder from a dead one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub struct Leases {
     holder: String,
     owner: Option<Owner>,
     pub(super) held: BTreeMap<RunId, Held>,
+    /// Runs whose leases this agent has left on the disk, and may take again.
+    put_aside: BTreeSet<RunId>,
 }
 
 pub(super) struct Held {
@@ -74,6 +76,7 @@ impl Leases {
             holder,
             owner: None,
             held: BTreeMap::new(),
+            put_aside: BTreeSet::new(),
         }
     }
 
@@ -232,11 +235,19 @@ impl Leases {
     pub async fn adopt_dead(&mut self, claimant: &Claimant) -> Result<Vec<RunId>, NodeError> {
         let mut adopted = Vec::new();
         for (found, _) in self.dead(claimant)? {
-            if !self.has_abandoned(&found) && self.take_over(&found).await? {
+            if self.adopt(&found).await? {
                 adopted.push(found.run);
             }
         }
         Ok(adopted)
+    }
+
+    /// Takes over one of the [dead](Self::dead) duties, unless this agent has abandoned it or another one is faster.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or written.
+    pub(super) async fn adopt(&mut self, found: &LeaseName) -> Result<bool, NodeError> {
+        Ok(!self.has_abandoned(found) && self.take_over(found).await?)
     }
 
     /// Returns whether there was a duty to take over.
@@ -300,14 +311,21 @@ impl Leases {
     /// Leaves a run's lease on the disk for the next agent. This one goes on telling of it, and never takes it again: another try
     /// would hold up the run that it serves.
     pub fn abandon(&mut self, run: &RunId) {
+        self.put_aside.remove(run);
         if let Some(Held { slip: Some(slip), .. }) = self.held.remove(run) {
             self.shelf.leave(&slip);
         }
     }
 
-    /// Whether one of the [other](Self::others) leases is left from this agent.
+    /// Leaves a run's lease on the disk like that of a dead agent. This one may take it again.
+    pub(super) fn put_aside(&mut self, run: &RunId) {
+        self.abandon(run);
+        self.put_aside.insert(run.clone());
+    }
+
+    /// Whether this agent has [abandoned](Self::abandon) one of the [other](Self::others) leases.
     fn has_abandoned(&self, found: &LeaseName) -> bool {
-        found.holder == self.holder
+        found.holder == self.holder && !self.put_aside.contains(&found.run)
     }
 
     /// Runs of other agents that are alive, or that left a container or data to restore. Their work folders are not orphans.
@@ -383,6 +401,7 @@ impl Leases {
 
     /// Releases the lease of a run.
     pub fn drop_run(&mut self, run: &RunId) {
+        self.put_aside.remove(run);
         if let Some(Held { slip: Some(slip), .. }) = self.held.remove(run) {
             if let Err(error) = self.shelf.remove(&slip) {
                 tracing::warn!(%run, %error, "cannot remove the lease");

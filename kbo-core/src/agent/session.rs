@@ -320,6 +320,9 @@ impl<H: Host> Agent<H> {
                 })?;
             }
         }
+        if claim.returns_data {
+            self.return_data_of_the_dead().await?;
+        }
         // The undo of another run may concern only this node, and has not looked at the controllers.
         let leaves_dead = claim.leaves_dead || claim.undoing && self.has_dead_restore()?;
         let undone = match leaves_dead {

@@ -22,7 +22,11 @@ impl Standing {
         if claim.undoing || self.bound != claim.run {
             self.bound = None;
         }
-        self.claim = Some(claim.clone());
+        // A new connection repeats this claim, perhaps when the brokers run again.
+        self.claim = Some(Claim {
+            returns_data: false,
+            ..claim.clone()
+        });
     }
 
     /// The claim was answered. If the node holds a lease for it, the client depends on that lease from now on. This

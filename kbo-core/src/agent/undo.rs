@@ -169,7 +169,7 @@ async fn undo_one(
 pub(super) enum Occasion<'a> {
     /// The client has vanished.
     Alone(&'a Holdouts),
-    /// A client without the run's journal asks all nodes at once. For a restore it has reached the engines of the controllers.
+    /// A client without the run's journal asks all nodes at once. For a restore it has first had them [return their data](return_data).
     Claim,
 }
 
@@ -203,33 +203,8 @@ pub(super) async fn carry_out(
     let has_to_settle = has_to_settle(node, duty);
     let mut duty = duty.clone();
     let run = &duty.run.clone();
-    if duty.is_on_trial() && !planted::is(Planted::NotSwappedBackAlone) {
-        if !leases.seize(run) {
-            return DutyOutcome::BySomebodyElse;
-        }
-        // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
-        if let Err(error) = leases.note(run, duty.grace, |duty| (duty.fired, duty.taken_back) = (true, true)) {
-            // A full disk is no reason to leave the node as it is.
-            tracing::warn!(%run, %error, "cannot record that the undo has begun");
-        }
-        if let Err(why) = take_back(node, leases, &mut duty, limits, clock).await {
-            // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
-            leases.yield_back(run);
-            return DutyOutcome::Failed(why);
-        }
-        let left = duty.left.clone();
-        let noted = leases.note(run, duty.grace, |duty| {
-            duty.swapped.clear();
-            duty.turn.on_trial = false;
-            duty.left = left;
-        });
-        if let Err(error) = noted {
-            // Whoever finds the old entry finds nothing left to swap back.
-            tracing::warn!(%run, %error, "cannot record that the data are swapped back");
-        }
-        if !leases.yield_back(run) {
-            return DutyOutcome::BySomebodyElse;
-        }
+    if let Err(outcome) = return_data(node, leases, &mut duty, limits, clock).await {
+        return outcome;
     }
     if has_to_settle && let Err(outcome) = settle(leases, &duty, occasion, limits, clock).await {
         return outcome;
@@ -264,6 +239,47 @@ pub(super) async fn carry_out(
         tracing::error!(%run, %error, "cannot remove the work folder");
     }
     started
+}
+
+/// The first half of an undo: stops a container that is on trial, and swaps its data back.
+pub(super) async fn return_data(
+    node: &dyn Host,
+    leases: &mut Leases,
+    duty: &mut Duty,
+    limits: &UndoLimits,
+    clock: &dyn Clock,
+) -> Result<(), DutyOutcome> {
+    if !duty.is_on_trial() || planted::is(Planted::NotSwappedBackAlone) {
+        return Ok(());
+    }
+    let run = &duty.run.clone();
+    if !leases.seize(run) {
+        return Err(DutyOutcome::BySomebodyElse);
+    }
+    // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
+    if let Err(error) = leases.note(run, duty.grace, |duty| (duty.fired, duty.taken_back) = (true, true)) {
+        // A full disk is no reason to leave the node as it is.
+        tracing::warn!(%run, %error, "cannot record that the undo has begun");
+    }
+    if let Err(why) = take_back(node, leases, duty, limits, clock).await {
+        // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
+        leases.yield_back(run);
+        return Err(DutyOutcome::Failed(why));
+    }
+    let left = duty.left.clone();
+    let noted = leases.note(run, duty.grace, |duty| {
+        duty.swapped.clear();
+        duty.turn.on_trial = false;
+        duty.left = left;
+    });
+    if let Err(error) = noted {
+        // Whoever finds the old entry finds nothing left to swap back.
+        tracing::warn!(%run, %error, "cannot record that the data are swapped back");
+    }
+    if !leases.yield_back(run) {
+        return Err(DutyOutcome::BySomebodyElse);
+    }
+    Ok(())
 }
 
 /// Whether Kafka is to start on its old data while other nodes may still have the restored ones.

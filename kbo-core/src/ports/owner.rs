@@ -85,6 +85,10 @@ pub struct Claim {
     /// Whether the node only reports what dead runs have left there, and does not undo it yet.
     #[serde(default)]
     pub leaves_dead: bool,
+    /// With `leaves_dead`: whether the node first stops and swaps back what runs on data of dead runs. It starts nothing.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub returns_data: bool,
     /// If the run replaces the metadata of all controllers: how many of them are running. Otherwise 0.
     /// An undo sends 0 if one of them is out of reach. The node then does not start on its own after it has swapped back.
     #[doc(hidden)]
@@ -140,6 +144,9 @@ pub struct LeftUndone {
     /// Whether the run has replaced the controllers' metadata too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) with_controllers: bool,
+    /// Whether Kafka may still run on the run's log dirs, because the try to swap them back has failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_stuck: bool,
 }
 
 impl LeftUndone {
@@ -149,7 +156,7 @@ impl LeftUndone {
     /// Whether no run may begin before a recovery has succeeded. Its claim would make this node undo the restore without the others.
     #[doc(hidden)]
     pub fn needs_recovery(&self) -> bool {
-        self.on_trial || self.with_controllers
+        self.on_trial || self.with_controllers || self.is_stuck
     }
 
     /// Says why the node is not asked for the undo. If it has tried and failed, that cause stays.

@@ -155,6 +155,7 @@ async fn another_run_holds_b1(scene: &Scene, store: &str) -> Arc<dyn NodeTranspo
         undoing: false,
         grace: std::time::Duration::ZERO,
         leaves_dead: false,
+        returns_data: false,
         running_voters: 0,
     };
     node.claim(&claim).await.expect("a claim");

@@ -30,6 +30,7 @@ fn claim(store: &str, run: &RunId) -> Claim {
         undoing: false,
         grace: Duration::ZERO,
         leaves_dead: false,
+        returns_data: false,
         running_voters: 0,
     }
 }

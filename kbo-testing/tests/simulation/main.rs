@@ -1,5 +1,6 @@
 //! Plays the seeds of the simulation that belong to every test run. `KBO_SIM_FIRST` and `KBO_SIM_SEEDS` select others.
 
+mod dead_restores;
 mod lost_controllers;
 
 use std::time::Duration;
@@ -330,24 +331,6 @@ fn restored(shape: Shape, restore: Act) -> Scenario {
 
 const RESTORE: Job = Job::Restore { keep: false };
 
-/// The centre of a restore dies, and so do the agents of the only controller and of b1, which run on restored data. Then another
-/// centre recovers.
-fn with_a_controller_on_trial(more: Option<(When, Fault)>) -> Scenario {
-    let strikes = |who, what| (When::Nth(Operation::Start, 2), Fault { who, what });
-    let mut troubles = vec![
-        strikes(Who::Node(0), FaultKind::AgentsKilled),
-        strikes(CONTROLLER, FaultKind::AgentsKilled),
-        strikes(Who::OfTheOperation, FaultKind::CentreDies),
-    ];
-    troubles.extend(more);
-    let mut restore = act(RESTORE, troubles);
-    restore.beside = Some(Beside {
-        after: 600,
-        job: Job::Recover,
-    });
-    restored(Shape::new(0, 1, 3), restore)
-}
-
 #[test]
 fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
     let (who, what) = (Who::Node(0), FaultKind::Away(Duration::from_secs(400)));
@@ -356,45 +339,6 @@ fn a_node_without_a_network_does_not_take_the_controllers_for_stopped() {
     let trace = played.trace.join("\n");
     assert_eq!(played.broken, None, "{trace}");
     assert!(trace.contains("b1 is swapped back alone"), "{trace}");
-}
-
-const CONTROLLER: Who = Who::Node(3);
-
-#[test]
-fn a_node_that_falls_silent_while_the_brokers_stop_is_not_said_to_have_undone_a_dead_run() {
-    let (who, what) = (CONTROLLER, FaultKind::Away(Duration::from_secs(3000)));
-    // The restore has stopped four nodes.
-    let stop_of_the_recovery = When::Nth(Operation::Stop, 4);
-    let played = play(&with_a_controller_on_trial(Some((
-        stop_of_the_recovery,
-        Fault { who, what },
-    ))));
-    let trace = played.trace.join("\n");
-    assert_eq!(played.broken, None, "{trace}");
-    let (first, _) = trace.split_once("== the end").unwrap();
-    assert!(first.contains("x1: a dead run cannot be undone yet"), "{first}");
-    assert!(!first.contains("x1: a dead run was undone"), "{first}");
-}
-
-#[test]
-fn brokers_stop_before_a_controller_that_has_to_stop_for_a_dead_run_of_another_centre() {
-    let scenario = with_a_controller_on_trial(None);
-    let played = play(&scenario);
-    assert_eq!(played.broken, None, "{}", played.trace.join("\n"));
-    let at = |what: &str| {
-        let at = played.trace.iter().position(|line| line.ends_with(what));
-        at.unwrap_or_else(|| panic!("{what}: {}", played.trace.join("\n")))
-    };
-    assert!(at("beside: Recover") < at("b1 is swapped back"));
-    assert!(at("beside: Recover") < at("x1 is swapped back"));
-    #[cfg(feature = "planted")]
-    {
-        use kbo_core::planted::{Planted, plant};
-        plant(Some(Planted::ControllersStopForTheDead));
-        let broken = breaks(&scenario);
-        plant(None);
-        assert!(broken.is_some_and(|broken| broken.contains("the controller x1 was stopped while the broker")));
-    }
 }
 
 /// The store hangs, so the restore of a topic fails, and its undo swaps the deleted partitions in without a journal. Then kbo dies.

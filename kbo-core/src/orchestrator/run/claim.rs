@@ -122,6 +122,7 @@ impl Run<'_> {
             undoing,
             grace: self.o.settings.lease_grace,
             leaves_dead: false,
+            returns_data: false,
             running_voters: self.voters_to_watch(),
         };
         self.claimed.get_or_init(|| claim).clone()

@@ -2,7 +2,7 @@
 //!
 //! A controller that still runs on data of such a run has to stop for that, and all brokers have to stop before it. So the
 //! nodes first only report what is left. If brokers are in the way, a recovery restarts them, and the nodes undo the dead
-//! runs in between.
+//! runs in between. That takes several claims, because no node may start on its old data before all have left the restored ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,7 +51,17 @@ impl Answers {
             left.error = failure.map(|error| format!("the node cannot be asked again: {error}"));
             left.on_trial &= failure.is_some();
             left.with_controllers &= failure.is_some();
+            left.is_stuck &= failure.is_some();
             self.left.push((name, left));
+        }
+        self
+    }
+
+    /// Says why nothing more is undone. A restart of the brokers would not help.
+    fn held_up_by(mut self, obstacle: &str) -> Self {
+        for (_, left) in &mut self.left {
+            left.waits_because(obstacle);
+            left.on_trial = false;
         }
         self
     }
@@ -74,15 +84,11 @@ impl Orchestrator {
     async fn settle_but(&self, unsound: &[RunId]) -> Answers {
         let claim = self.asks_of_the_dead(unsound).await;
         let mut answers = self.claim_of_the_dead(&claim).await;
-        let obstacle = self.obstacle(&answers).await;
-        let left = &mut answers.left;
-        if let Some(obstacle) = &obstacle {
-            for (_, left) in &mut *left {
-                left.waits_because(obstacle);
-                left.on_trial = false;
-            }
+        if let Some(obstacle) = self.obstacle(&answers).await {
+            return answers.held_up_by(&obstacle);
         }
-        if obstacle.is_some() || left.is_empty() {
+        let left = &mut answers.left;
+        if left.is_empty() {
             return answers;
         }
         let is_controller = |name: &NodeName| self.is_controller(name);
@@ -111,17 +117,39 @@ impl Orchestrator {
             }
             return answers;
         }
-        let claim = Claim {
-            leaves_dead: false,
-            ..claim
+        self.undo_on_nodes(&claim, answers.left).await
+    }
+
+    /// Makes all nodes swap back, and then start, unless one of them may still run on the data of a dead run. `claim` only asks.
+    async fn undo_on_nodes(&self, claim: &Claim, left: Vec<LeftOnNode>) -> Answers {
+        let mut answers = Answers {
+            left,
+            ..Answers::default()
         };
-        let later = self.claim_of_the_dead(&claim).await;
-        // A node that has answered has told what it undid.
-        left.retain(|(name, _)| later.unclaimed.contains_key(name));
-        for (name, left) in &mut *left {
-            // Only a controller is a reason to restart the brokers.
-            left.on_trial &= is_controller(name);
+        // Controllers come first. If one of them is stuck, a recovery can still start the brokers on the data that they had.
+        for only_controllers in [true, false] {
+            let is_due = |name: &NodeName| !only_controllers || self.is_controller(name);
+            let returns = |name: &NodeName| Claim {
+                returns_data: is_due(name),
+                ..claim.clone()
+            };
+            answers = self.claim_each(returns).await.since(answers.left);
+            let mut due = answers.left.iter().filter(|(name, _)| is_due(name));
+            let obstacle = match due.find(|(_, left)| left.on_trial || left.is_stuck) {
+                Some((name, _)) => Some(format!("{name} may still run on the data of that run")),
+                None => self.obstacle(&answers).await,
+            };
+            if let Some(obstacle) = obstacle {
+                return answers.held_up_by(&obstacle);
+            }
         }
+        let starts = Claim {
+            leaves_dead: false,
+            ..claim.clone()
+        };
+        let later = self.claim_of_the_dead(&starts).await;
+        // A node that has answered has told what it undid, unless the swap back was all.
+        (answers.left).retain(|(name, left)| later.unclaimed.contains_key(name) || left.error.is_none());
         later.since(answers.left)
     }
 
@@ -226,15 +254,22 @@ impl Orchestrator {
             undoing: false,
             grace: Duration::ZERO,
             leaves_dead: true,
+            returns_data: false,
             running_voters: 0,
         }
     }
 
     /// Claims all nodes.
     async fn claim_of_the_dead(&self, claim: &Claim) -> Answers {
+        self.claim_each(|_| claim.clone()).await
+    }
+
+    async fn claim_each(&self, claim_of: impl Fn(&NodeName) -> Claim) -> Answers {
         let waiting = Unanswered::default();
-        let reports =
-            self.on_members(|name, transport| waiting.during(name, async move { transport.claim(claim).await }));
+        let reports = self.on_members(|name, transport| {
+            let claim = claim_of(&name);
+            waiting.during(name, async move { transport.claim(&claim).await })
+        });
         let mut answers = Answers::default();
         for (name, report) in self.telling(&waiting, reports).await {
             match report {
@@ -257,17 +292,19 @@ impl Undo<'_> {
             return;
         };
         // A controller may have fallen silent while the brokers stopped. The recovery reports that when it asks again.
-        if self.o.obstacle(&self.o.claim_of_the_dead(claim).await).await.is_some() {
+        let answers = self.o.claim_of_the_dead(claim).await;
+        if self.o.obstacle(&answers).await.is_some() {
             return;
         }
-        let claim = Claim {
-            leaves_dead: false,
-            ..claim.clone()
-        };
-        for (name, undone) in self.o.claim_of_the_dead(&claim).await.left {
-            match &undone.left_down {
-                Some(_) => self.run.attend(format!("{name}: {undone}")),
-                None => self.run.tell_undone(&name, &undone),
+        for (name, mut undone) in self.o.undo_on_nodes(claim, answers.left).await.left {
+            // What this run has stopped, it starts itself.
+            if self.run.plan.steps().any(|step| step.node() == Some(&name)) {
+                undone.left_down = None;
+            }
+            if undone.left_down.is_some() || undone.is_stuck {
+                self.run.attend(format!("{name}: {undone}"));
+            } else {
+                self.run.tell_undone(&name, &undone);
             }
         }
     }

@@ -292,6 +292,7 @@ mod tests {
             left_down: None,
             on_trial: false,
             with_controllers: false,
+            is_stuck: false,
         };
         (node.parse().unwrap(), left)
     }

@@ -17,6 +17,7 @@ pub(super) fn claim(store: &str, undoing: bool) -> Claim {
         undoing,
         grace: std::time::Duration::ZERO,
         leaves_dead: false,
+        returns_data: false,
         running_voters: 0,
     }
 }
@@ -42,7 +43,7 @@ pub(super) fn another(store: &str) -> Claim {
 }
 
 /// Swaps restored configuration in while the container is running.
-async fn on_trial(lab: &Lab, node: &RemoteNode<TaskCarrier>, grace_ms: u64) {
+pub(super) async fn on_trial(lab: &Lab, node: &RemoteNode<TaskCarrier>, grace_ms: u64) {
     node.claim(&claim("here", false)).await.unwrap();
     stage_config(lab, node, "live").await;
     node.stop(&lab.stop(grace_ms)).await.unwrap();
@@ -307,71 +308,6 @@ async fn an_agent_that_has_failed_to_undo_a_dead_run_tells_each_recovery_why() {
     let calls = lab.engine.calls();
     assert_eq!(second.claim(&recovers).await.unwrap().undone, failed);
     assert_eq!(lab.engine.calls(), calls);
-}
-
-/// A node that runs on the data of a dead restore. Its agents try each step of an undo only once.
-async fn after_a_dead_restore() -> Lab {
-    let mut lab = Lab::new();
-    lab.limits.times.undo.retry = std::time::Duration::ZERO;
-    let node = lab.node();
-    on_trial(&lab, &node, 50).await;
-    lab.kill_agents().await;
-    drop(node);
-    lab
-}
-
-#[tokio::test]
-async fn no_run_begins_on_data_of_a_dead_restore_that_cannot_be_swapped_back() {
-    for is_mended in [true, false] {
-        let lab = after_a_dead_restore().await;
-        lab.engine.fail_stops(true);
-        let second = lab.node();
-        let refusal = assert_kind(second.claim(&another("ours")).await, NodeErrorKind::State);
-        assert!(refusal.message.contains("the engine is not up"), "{refusal:?}");
-        lab.engine.meddle(ContainerState::Stopped);
-        assert_kind(second.start().await, NodeErrorKind::State);
-        second.release().await.unwrap();
-        lab.engine.fail_stops(false);
-        // Another agent has not seen the failure, and nobody has asked it to undo anything.
-        let third = lab.node();
-        assert_kind(third.start().await, NodeErrorKind::State);
-        assert_eq!(lab.engine.state(), ContainerState::Stopped);
-        if !is_mended {
-            let name = format!("lease-{}-", run());
-            let files = format!("`{name}*` on all nodes (here in {})", lab.work().display());
-            assert!(refusal.hint.unwrap().contains(&files));
-            let files = std::fs::read_dir(lab.work()).unwrap().map(Result::unwrap);
-            for lease in files.filter(|file| file.file_name().to_string_lossy().starts_with(&name)) {
-                std::fs::remove_file(lease.path()).unwrap();
-            }
-        }
-        third.claim(&another("ours")).await.unwrap();
-        assert_eq!(live_config(&lab) == "live", is_mended);
-        third.start().await.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn the_lease_of_a_restart_starts_nothing_on_data_that_cannot_be_swapped_back() {
-    let lab = after_a_dead_restore().await;
-    let (second, mut restart) = (lab.node(), another("ours"));
-    restart.leaves_dead = true;
-    second.claim(&restart).await.unwrap();
-    let stop = StopRequest {
-        run: restart.run.clone().unwrap(),
-        ..lab.stop(50)
-    };
-    second.stop(&stop).await.unwrap();
-    // The swap back begins with a stop, which now fails.
-    lab.engine.meddle(ContainerState::Running);
-    lab.engine.fail_stops(true);
-    restart.leaves_dead = false;
-    assert_kind(second.claim(&restart).await, NodeErrorKind::State);
-    lab.engine.fail_stops(false);
-    second.stop(&stop).await.unwrap();
-    drop(second);
-    lab.agents_ended().await;
-    assert_eq!(lab.engine.state(), ContainerState::Stopped);
 }
 
 #[tokio::test]

@@ -18,11 +18,17 @@ pub(super) async fn snapshot(node: &RemoteNode<TaskCarrier>) {
 
 /// Archives and stages the node's configuration, and then changes the live one to `live`.
 pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live: &str) {
-    node.snapshot(&snapshot_of(&[Dataset::Config])).await.unwrap();
+    stage(node, Dataset::Config).await;
+    std::fs::write(lab.config().join("server.properties"), live).unwrap();
+}
+
+/// Stages a copy of what the node has.
+pub(super) async fn stage(node: &RemoteNode<TaskCarrier>, dataset: Dataset) {
+    node.snapshot(&snapshot_of(&[dataset])).await.unwrap();
     let mut sink = Taken::default();
     let request = ArchiveRequest {
         run: run(),
-        dataset: Dataset::Config,
+        dataset,
         level: 1,
         threads: 1,
         mounted_files: vec![],
@@ -31,7 +37,7 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
     let report = node.archive(&request, &mut sink).await.unwrap();
     let request = StageRequest {
         run: run(),
-        dataset: Dataset::Config,
+        dataset,
         sha256: report.sha256,
         hashed: report.hashed,
         dirs: report.dirs,
@@ -48,7 +54,6 @@ pub(super) async fn stage_config(lab: &Lab, node: &RemoteNode<TaskCarrier>, live
     )
     .await
     .unwrap();
-    std::fs::write(lab.config().join("server.properties"), live).unwrap();
 }
 
 pub(super) fn live_config(lab: &Lab) -> String {

@@ -5,6 +5,7 @@ mod claims;
 mod companions;
 mod conforming;
 mod controller;
+mod dead_restores;
 mod fencing;
 mod holdouts;
 mod hostile;

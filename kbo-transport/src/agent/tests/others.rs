@@ -49,6 +49,7 @@ async fn what_a_dead_run_left_is_not_started_where_somebody_has_stopped_it_since
         undoing: false,
         grace: std::time::Duration::ZERO,
         leaves_dead: false,
+        returns_data: false,
         running_voters: 0,
     };
     let report = lab.node().claim(&claim).await.unwrap();
