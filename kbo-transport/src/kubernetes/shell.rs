@@ -23,6 +23,7 @@ done"#;
 pub(crate) struct Shell {
     output: Box<dyn AsyncRead + Send + Sync + Unpin>,
     input: Box<dyn AsyncWrite + Send + Sync + Unpin>,
+    has_seen_kafka: bool,
     _connection: Box<dyn Any + Send + Sync>,
 }
 
@@ -46,6 +47,7 @@ impl Shell {
         Self {
             output: Box::new(output),
             input: Box::new(input),
+            has_seen_kafka: false,
             _connection: Box::new(connection),
         }
     }
@@ -103,6 +105,11 @@ impl Shell {
         Ok(text.split_terminator('\0').map(str::to_owned).collect())
     }
 
+    /// Whether [`Self::server`] has ever found one.
+    pub(crate) fn has_seen_kafka(&self) -> bool {
+        self.has_seen_kafka
+    }
+
     /// The container's Kafka, if it runs.
     pub(crate) async fn server(&mut self) -> Result<Option<Server>, NodeError> {
         let pids = Vec::from_iter(self.run(CANDIDATES).await?.lines().filter_map(|line| line.parse().ok()));
@@ -113,6 +120,7 @@ impl Shell {
                 .await?;
             let (ids, folder) = told.split_once('\n').unwrap_or((&told, ""));
             if let Some(process) = Process::of_server(&command_line, folder) {
+                self.has_seen_kafka = true;
                 return Ok(Some(Server {
                     pid,
                     user: ids.split_whitespace().nth(2).and_then(|id| id.parse().ok()),

@@ -56,6 +56,7 @@ pub(crate) async fn every_carrier_conforms() {
 
 pub(crate) async fn a_pod_conforms(image: &str) {
     pod::grant();
+    pod::no_shell_stays_where_no_kafka_runs(image).await;
     conforms("a pod", Some(Way::Pod(image.to_owned()))).await;
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use kbo_core::config::Namespace;
@@ -61,6 +61,22 @@ pub(crate) async fn gets_the_program_of_its_architecture(image: &str) {
     std::fs::remove_dir_all(dir.path().join("libexec")).unwrap();
     let refusal = transport().state().await.unwrap_err();
     assert!(refusal.message.contains("has brought no other program"), "{refusal}");
+}
+
+/// The runtime reports the end of a container only after such a shell has ended, if the shell began just as Kafka ended.
+pub(crate) async fn no_shell_stays_where_no_kafka_runs(image: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    for folder in ["config", "data"] {
+        std::fs::create_dir(dir.path().join(folder)).unwrap();
+    }
+    let set = Set::run(image, dir.path(), "exec sleep 1000");
+    let transport = set.transport();
+    let refusal = transport.listeners(false).await.unwrap_err();
+    assert!(refusal.message.contains("no Kafka runs"), "{refusal}");
+    let shells = format!("exec --stdin {}-0 -- bash", set.name);
+    let is_gone = |_| kubectl(&shells, "grep -lx sh /proc/[0-9]*/comm; sleep 0.2").is_empty();
+    assert!((0..50).any(is_gone), "the agent keeps its shell");
+    transport.release().await.unwrap();
 }
 
 /// A StatefulSet of one pod, which has a directory of this machine at the same path.
@@ -157,7 +173,14 @@ impl Decorator for Patient {
     }
 
     async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
+        let begun = Instant::now();
         let answer = ask().await?;
+        if let Asked::Stop(request) = asked {
+            assert!(
+                begun.elapsed() < request.timeout,
+                "the stop took its whole grace period"
+            );
+        }
         while matches!(asked, Asked::Start) && self.0.state().await? == ContainerState::Restarting {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

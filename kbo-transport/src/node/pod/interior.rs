@@ -26,6 +26,18 @@ pub(super) struct Interior {
     tunnels: JoinSet<()>,
 }
 
+impl Interior {
+    /// Keeps a shell for the next question, if it is sure to end with its container.
+    ///
+    /// Where a pod shares its processes, a shell that begins just as the container ends outlives it. The runtime then reports that end only
+    /// after the shell's, so a stop would take the whole grace period. A shell that has seen Kafka began early enough.
+    fn keep(&mut self, id: String, shell: Shell) {
+        if shell.has_seen_kafka() {
+            self.shell = Some((id, shell));
+        }
+    }
+}
+
 impl Pod {
     pub(super) fn running(&self) -> MutexGuard<'_, Option<String>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
@@ -76,7 +88,7 @@ impl Pod {
                 (interior.server, interior.seen_in) = (Some(server), Some(id.clone()));
                 interior.files.clear();
             }
-            interior.shell = Some((id, shell));
+            interior.keep(id, shell);
         }
         interior.server.clone().ok_or_else(|| self.no_server())
     }
@@ -121,7 +133,8 @@ impl Pod {
             }
             None => shell.file(path).await.ok()?,
         };
-        (interior.shell, interior.seen_in) = (Some((id, shell)), seen_in);
+        interior.keep(id, shell);
+        interior.seen_in = seen_in;
         interior.files.insert(path.to_owned(), file.clone().map(Zeroizing::new));
         file
     }
