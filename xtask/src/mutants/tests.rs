@@ -59,9 +59,18 @@ impl<'p> Suite<'p> {
     pub(super) fn kills(&self, mutant: usize, taking: &Range<f64>) -> Result<bool> {
         let reaching = self.seen.get(&mutant).into_iter().flatten();
         let tests: Vec<&String> = reaching.filter(|test| taking.contains(&self.tests[*test])).collect();
-        if tests.is_empty() {
-            return Ok(false);
+        // The time limit grows with the tests that share it, so one that hangs among many slow ones would be waited for very long.
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "some tests")]
+        let at_once = (10.0 / taking.end).max(1.0) as usize;
+        for some in tests.chunks(at_once) {
+            if self.fail(some, mutant)? {
+                return Ok(true);
+            }
         }
+        Ok(false)
+    }
+
+    fn fail(&self, tests: &[&String], mutant: usize) -> Result<bool> {
         let seconds: f64 = tests.iter().map(|test| self.tests[*test]).sum();
         // Other work on this machine may slow them down.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "some seconds")]
