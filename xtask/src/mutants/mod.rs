@@ -68,7 +68,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let deadline = args
         .minutes
         .map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    let killed = played(&suites, &wanted, deadline)?;
+    let killed = played(&suites, &mutants, &wanted, deadline)?;
 
     let mut fates: BTreeMap<usize, Fate> = (0..mutants.len())
         .filter(|number| !built.mutants.contains(number))
@@ -130,7 +130,12 @@ fn rows(mutants: &[Mutant], fates: &BTreeMap<usize, Fate>) -> Vec<String> {
 }
 
 /// Tries these mutants on all processors. Whether each was killed; those that the time was too short for are missing.
-fn played(suites: &[Suite], wanted: &[usize], deadline: Option<Instant>) -> Result<BTreeMap<usize, bool>> {
+fn played(
+    suites: &[Suite],
+    mutants: &[Mutant],
+    wanted: &[usize],
+    deadline: Option<Instant>,
+) -> Result<BTreeMap<usize, bool>> {
     let (next, killed) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let work = || -> Result<()> {
         while let Some(number) = wanted.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -138,6 +143,10 @@ fn played(suites: &[Suite], wanted: &[usize], deadline: Option<Instant>) -> Resu
                 break;
             }
             let is_killed = is_killed(suites, *number)?;
+            if !is_killed {
+                // Each survivor takes minutes, in which the run would seem to hang.
+                say(&format!("mutants: no test has noticed {}", mutants[*number].name));
+            }
             let mut killed = killed.lock().map_err(|_| anyhow!("a thread has panicked"))?;
             killed.insert(*number, is_killed);
             if killed.len().is_multiple_of(50) {
