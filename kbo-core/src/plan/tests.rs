@@ -1,5 +1,8 @@
 //! Plans of one combined node with companions: their order, and their text.
 
+mod due_checks;
+mod safeguards;
+
 use std::time::Duration;
 
 use super::*;
@@ -29,6 +32,18 @@ fn kafka() -> Cluster {
     Cluster::new(vec![node], None).unwrap()
 }
 
+/// The combined node, and the broker `b2`.
+fn pair() -> Cluster {
+    let combined = kafka().start_order()[0].clone();
+    let broker = Node {
+        name: name("b2"),
+        role: Role::Broker,
+        container: "b2".to_owned(),
+        ..combined.clone()
+    };
+    Cluster::new(vec![combined, broker], None).unwrap()
+}
+
 /// Kafka, then `db` with data, then `app` without.
 fn stack() -> Cluster {
     let mut db = Companion::new(name("db"), "db");
@@ -39,7 +54,7 @@ fn stack() -> Cluster {
 }
 
 fn all(state: ContainerState) -> Prior {
-    ["x1", "db", "app"].map(|member| (name(member), state)).into()
+    ["x1", "b2", "db", "app"].map(|member| (name(member), state)).into()
 }
 
 fn restore(cluster: &Cluster, prior: &Prior) -> Plan {
@@ -172,4 +187,11 @@ fn partitions_name_their_archive_only_if_it_is_of_another_node() {
     };
     assert_eq!(staged("b1"), "stage partitions on b1");
     assert_eq!(staged("b2"), "stage partitions on b1 from the archive of b2");
+}
+
+#[test]
+fn a_swap_back_of_no_dataset_is_one_of_the_streams_state() {
+    let node = name("app");
+    let step = Step::SwapBack { node, datasets: vec![] };
+    assert_eq!(step.to_string(), "swap back the Streams state of app");
 }

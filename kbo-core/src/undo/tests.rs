@@ -413,6 +413,12 @@ fn a_companion_stops_for_the_undo_only_if_it_may_have_read_restored_data() {
             "start db",
         ),
         (false, "stop db, prepare topics, dead", "start db"),
+        // The plan swaps no data, so this is Streams state, which concerns its own companion alone.
+        (
+            false,
+            "stop db, swap db, dead",
+            "stop db, swap back data of db, start db, remove the work folder on db",
+        ),
     ] {
         let mut steps = undo_steps(&journal(Operation::Restore, of_topics, lines), &with_db(&[]));
         steps.retain(|step| step.node() == Some(&name("db")));

@@ -98,6 +98,24 @@ fn where_nothing_has_data_a_whole_restore_has_no_latest_and_what_only_reads_take
 }
 
 #[test]
+fn latest_is_a_safety_backup_only_if_it_is_pinned_and_preceded_no_restore() {
+    let before_start = "kbo made this backup before a start that it doubted";
+    let before_restore = "kbo made this backup before a restore; `latest` does not choose it";
+    let pin = serde_json::json!({"since": "2026-11-23T04:00:00Z"});
+    for (caveat, is_pinned, latest) in [
+        (before_start, false, "20261122T225000Z"),
+        (before_start, true, "20261123T030000Z"),
+        (before_restore, true, "20261122T225000Z"),
+    ] {
+        let mut listed = hourly();
+        listed[1].manifest.as_mut().unwrap().caveats = vec![caveat.to_owned()];
+        listed[1].pinned = is_pinned;
+        listed[1].pin = is_pinned.then(|| serde_json::from_value(pin.clone()).unwrap());
+        assert_eq!(pick_of(&listed, "latest", Wanted::Whole).unwrap(), latest, "{caveat}");
+    }
+}
+
+#[test]
 fn latest_is_never_one_that_is_not_good() {
     let mut listed: Vec<Listed> = (1..=5)
         .map(|day| backup(&format!("2026112{day}T030000Z"), BackupKind::Cluster, "dev"))

@@ -257,6 +257,22 @@ fn groups_go_back_only_on_request_and_those_that_will_not_fit_are_named() {
 }
 
 #[test]
+fn share_groups_go_back_only_on_request_and_never_beyond_the_end() {
+    let mut then = read_to(150, picture("a", &[&[1]]));
+    then.shares = std::mem::take(&mut then.groups);
+    let (topics, told) = chosen(&then, &Picture::default());
+    assert!(topics.shares.is_empty());
+    assert!(told.contains("the share group g had reached"), "{told}");
+
+    let (topics, told) = chosen_with(true, &then, &Picture::default());
+    assert_eq!((topics.shares["g"][0].offset, told.as_str()), (100, ""));
+    let (without, cluster, prior) = planned(&SEPARATE, &[1]);
+    let with = Plan::restore_topics(without.run.clone(), topics, &cluster, &prior);
+    let commit = TopicTask::Commit.into();
+    assert!(with.has(&commit) && !without.has(&commit));
+}
+
+#[test]
 fn a_restored_group_is_named_if_it_keeps_an_offset_beyond_the_end_of_another_partition() {
     let then = read_to(50, picture("a", &[&[1], &[1]]));
     let mut today = read_to(101, picture("a", &[&[1], &[1]]));
