@@ -246,6 +246,8 @@ async fn a_store_that_hangs_in_the_window_keeps_the_cluster_down_no_longer_than_
         let operations = Scene::operations(shape, job).await;
         let first_stop = operations.iter().position(|what| what.ends_with(": stop"));
         let closed = operations.iter().rposition(|what| what == "store: close");
+        let last_agreement = operations.iter().rposition(|what| what.ends_with(": agree"));
+        let line_that_keeps = last_agreement.map(|at| at + 2);
         let mut asked = BTreeSet::new();
         for (at, what) in operations.iter().enumerate().skip(first_stop.expect("a stop")) {
             let Some(what) = what.strip_prefix("store: ") else {
@@ -257,7 +259,14 @@ async fn a_store_that_hangs_in_the_window_keeps_the_cluster_down_no_longer_than_
                 let scene = Scene::new(shape, job).await;
                 let faults = Faults::none(scene.cluster.clock()).and(at, moment, Effect::GiveUp(DEADLINE));
                 let report = scene.run(&scene.orchestrator(Some(&faults))).await;
-                assert_ne!(report.outcome, Outcome::NeedsPerson, "{label}\n{report:#?}");
+                if Some(at) == line_that_keeps {
+                    // It may have been written, and then a recovery would not know of an undo.
+                    let are_up = scene.cluster.states().values().all(|state| state.is_up());
+                    assert!(are_up && scene.cluster.content() == scene.restored, "{label}");
+                    assert_eq!(report.outcome, Outcome::NeedsPerson, "{label}\n{report:#?}");
+                } else {
+                    assert_ne!(report.outcome, Outcome::NeedsPerson, "{label}\n{report:#?}");
+                }
                 scene.check(&report, &label);
                 let told: Vec<String> = report.failures.iter().map(ToString::to_string).collect();
                 let words = format!("hangs: no answer within 30 s to: {what}");

@@ -44,6 +44,8 @@ pub(crate) struct ReplacedState {
     pub(super) discarded: Vec<Kept>,
     /// Nodes that could not be told that the run is kept, and why.
     open_leases: BTreeMap<NodeName, NodeError>,
+    /// Whether the run has begun to write the line that keeps it.
+    may_be_kept: bool,
 }
 
 impl Orchestrator {

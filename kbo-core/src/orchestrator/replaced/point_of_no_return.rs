@@ -9,6 +9,9 @@
 //!
 //! If a node does not agree, the whole run is undone. If a node has agreed but cannot be told to end its lease, it runs
 //! on the restored data until `kbo recover` reaches it.
+//!
+//! A line whose write has failed may be in the journal all the same. So if step 3 ends in doubt, the run changes nothing more and
+//! leaves the decision to `kbo recover`, which would not know of an undo.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +21,7 @@ use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::journal::Entry;
 use crate::orchestrator::requests::FIRST_PAUSE;
-use crate::orchestrator::run::{Halt, StepError};
+use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::planted::{self, Planted};
 use crate::ports::node::{NodeError, NodeTransport};
 
@@ -41,15 +44,27 @@ impl ReplacedData<'_> {
             .await;
         self.all_succeed(what, agreed)?;
         let at = self.o.clock.now();
-        let kept = match self.run.journal(Entry::Keeping { at }).await {
-            Ok(()) => self.run.journal(Entry::Kept { at }).await,
-            Err(error) => Err(error),
-        };
-        kept.map_err(|error| self.run.fail(what, None, &error.into()))?;
+        let keeping = self.run.journal(Entry::Keeping { at }).await;
+        keeping.map_err(|error| self.run.fail(what, None, &error.into()))?;
+        self.state().may_be_kept = true;
+        if self.run.journal(Entry::Kept { at }).await.is_err() {
+            let kept = self.run.journal(Entry::Kept { at }).await;
+            kept.map_err(|error| self.run.fail(what, None, &error.into()))?;
+        }
         if !planted::is(Planted::NoPointOfNoReturn) {
             self.end_leases(within).await;
         }
         Ok(())
+    }
+
+    /// Fails if the line that keeps the run may be in the journal, although the store has not confirmed it.
+    pub(crate) fn allow_undo(&self) -> Result<(), Halt> {
+        if !self.state().may_be_kept || self.entries.is_kept() {
+            return Ok(());
+        }
+        let text = "the store has not confirmed that the new data stay, so all nodes have them for now".to_owned();
+        let hint = "once the store works, `kbo recover` keeps them or brings the old data back; let no client write before that";
+        Err(self.run.fail("undo", None, &wrong(text, hint)))
     }
 
     /// Confirms that a node is still swapped for this run.

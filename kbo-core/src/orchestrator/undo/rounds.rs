@@ -71,6 +71,9 @@ enum Attempt {
 impl Undo<'_> {
     /// Undoes the run according to its journal.
     pub(crate) async fn execute(&self) -> Event {
+        if self.run.replaced().allow_undo().is_err() {
+            return Event::UndoFailed;
+        }
         let Ok(topics) = self.run.topics() else {
             return self.undo_where(|_, _| true).await;
         };
