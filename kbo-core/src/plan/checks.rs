@@ -84,7 +84,7 @@ impl Check {
             Check::NoReformat | Check::RecordsKept => {
                 plan.started_nodes().next().is_some()
                     && !plan.replaces_log_dirs()
-                    && (plan.operation != Operation::Create || !plan.safeguard.doubted.is_empty())
+                    && (plan.operation != Operation::Create || !plan.safeguard.is_idle())
             }
             Check::RecordsSaved => plan.safeguard.saves_in_window(),
             Check::ShareLock => !plan.safeguard.saves_in_window(),

@@ -107,7 +107,8 @@ impl Plan {
         let mut safeguard = Safeguard::default();
         for (name, facts) in &started {
             let Some(risk) = &facts.start_risk else { continue };
-            let is_doubted = facts.doubt().is_some() && !is_trusted;
+            // What records have survived in the old container says nothing about a new one.
+            let is_doubted = (facts.doubt().is_some() || self.containers.contains_key(*name)) && !is_trusted;
             // A restore of topics changes the log dirs before the stop. A layer goes with the container that has to be mended.
             let is_exposed = risk.is_exposed || self.topics.is_some();
             let is_transient = !has_own_copy && facts.unmounted().next().is_some();

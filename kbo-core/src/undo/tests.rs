@@ -413,7 +413,7 @@ fn a_companion_stops_for_the_undo_only_if_it_may_have_read_restored_data() {
             "start db",
         ),
         (false, "stop db, prepare topics, dead", "start db"),
-        // The plan swaps no data, so this is Streams state, which concerns its own companion alone.
+        // The plan names no dataset of db, so its swap counts as one of Streams state, which concerns db alone.
         (
             false,
             "stop db, swap db, dead",

@@ -1,12 +1,15 @@
 //! Starts that kbo cannot call harmless. The simulation has those that wipe while something else goes wrong.
 
+use kbo_core::container::Body;
 use kbo_core::machine::{Operation, Phase};
+use kbo_core::orchestrator::{CreateRequest, Orchestrator, Prepared};
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, doubtful_start};
+use serde_json::json;
 
 use crate::harm::power;
-use crate::scene::{BACKUP, Job, SHAPES, Scene};
+use crate::scene::{Alone, BACKUP, Job, SHAPES, Scene};
 
 fn doubt(cluster: &FakeCluster, is_exposed: bool, wipes: bool) {
     cluster.with_all(|node| (node.start_risk, node.wipes) = (Some(doubtful_start(is_exposed)), wipes));
@@ -139,4 +142,73 @@ async fn a_lease_that_is_lost_at_the_snapshot_before_a_start_leaves_no_node_down
         }
     }
     assert!(struck > 0);
+}
+
+/// Prepares to give every node a container that runs a script.
+async fn recreation(scene: &Scene, orchestrator: &Orchestrator) -> Prepared {
+    scene
+        .cluster
+        .with_all(|node| node.defined = Some(json!({ "Image": "old" })));
+    let body = Body(json!({ "Image": "new", "Cmd": ["/prepare"] }));
+    let bodies = scene.cluster.states().into_keys().map(|name| (name, body.clone()));
+    let request = CreateRequest::new(bodies.collect()).recreate(true);
+    orchestrator.prepare_create(&request).await
+}
+
+#[tokio::test]
+async fn a_new_container_does_not_start_on_records_that_only_it_puts_in_doubt() {
+    let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+    scene.cluster.with_all(|node| node.container = ContainerState::Missing);
+    let (before, orchestrator) = (scene.cluster.content(), scene.orchestrator(None));
+    let prepared = recreation(&scene, &orchestrator).await;
+    // Preflight could not read a container that did not exist.
+    doubt(&scene.cluster, true, true);
+    let report = orchestrator.execute_alone(prepared).await;
+    assert!(scene.cluster.content() == before, "{report:#?}");
+    let hint = report.failures[0].hint.as_ref().unwrap();
+    assert!(hint.starts_with("run `kbo start`"), "{report:#?}");
+
+    let started = power(&orchestrator, Operation::Start).await;
+    assert!(started.verdict.contains("--only data`"), "{started:#?}");
+    assert_eq!(scene.store.visible().len(), scene.visible.len() + 1);
+}
+
+#[tokio::test]
+async fn a_doubted_replacement_starts_only_with_a_copy_out_of_its_reach_or_no_records() {
+    for (is_exposed, has_records, is_trusted, outcome) in [
+        (true, true, false, Outcome::Failed),
+        (false, true, false, Outcome::Done),
+        (true, false, false, Outcome::Done),
+        (true, true, true, Outcome::Done),
+    ] {
+        let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+        scene.cluster.with_all(|node| {
+            for image in node.live.values_mut().flatten().flatten() {
+                image.files.retain(|name, _| has_records || !name.ends_with(".log"));
+            }
+        });
+        let mut orchestrator = scene.orchestrator(None);
+        orchestrator.settings.trusts_restarts = is_trusted;
+        let prepared = recreation(&scene, &orchestrator).await;
+        doubt(&scene.cluster, is_exposed, false);
+        let report = orchestrator.execute_alone(prepared).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        assert!(scene.cluster.states().values().all(|state| state.is_up()));
+    }
+}
+
+#[tokio::test]
+async fn a_doubt_that_records_have_ended_returns_with_a_replacement() {
+    let mut risk = doubtful_start(true);
+    risk.has_survivors = true;
+    let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+    scene.cluster.with_all(|node| node.start_risk = Some(risk.clone()));
+    let orchestrator = scene.orchestrator(None);
+    let report = orchestrator
+        .execute_alone(recreation(&scene, &orchestrator).await)
+        .await;
+    assert!(
+        report.outcome == Outcome::Done && finds(&report, "saves them to the store"),
+        "{report:#?}"
+    );
 }

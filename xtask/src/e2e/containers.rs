@@ -201,20 +201,28 @@ fn taken_back(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let node = world.broker(2);
     let before = nodes::docker(&world.lab, &node, &["inspect", "--format", "{{.Id}}", &node])?;
-    let broken = changed(world, "broken.toml", |text| {
-        for_node(
-            text,
-            &node,
-            "command = [\"-c\", \"echo broken; exit 7\"]\nrestart = \"no\"",
-        )
-    })?;
-    broken.expect(1, &["run", "--recreate"])?.says(&node)?;
-    let after = nodes::docker(&world.lab, &node, &["inspect", "--format", "{{.Id}}", &node])?;
-    if before != after {
-        bail!("the container of {node} is not the original one");
+    // The log dir is at one of these paths, depending on the lab.
+    for (script, words) in [
+        ("echo broken; exit 7", node.as_str()),
+        (
+            "rm -rf /var/lib/kafka/data/* /data/cluster/data/*",
+            "would wipe its data",
+        ),
+        (
+            "truncate -s 0 /var/lib/kafka/data/*/*.log /data/cluster/data/*/*.log",
+            "--no-start",
+        ),
+    ] {
+        let definition = format!("command = [\"-c\", {script:?}]\nrestart = \"no\"");
+        let broken = changed(world, "broken.toml", |text| for_node(text, &node, &definition))?;
+        broken.expect(1, &["run", "--recreate"])?.says(words)?;
+        let after = nodes::docker(&world.lab, &node, &["inspect", "--format", "{{.Id}}", &node])?;
+        if before != after {
+            bail!("the container of {node} is not the original one");
+        }
+        none_aside(world)?;
+        world.lab.wait_ready(super::WHOLE)?;
     }
-    none_aside(world)?;
-    world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &digest)
 }
 

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod growth;
+mod new_containers;
 mod ports;
 mod safeguard;
 mod wipes;

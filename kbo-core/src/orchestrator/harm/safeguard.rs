@@ -66,6 +66,12 @@ impl Harm<'_> {
 
     /// Takes the snapshot that a node needs before its start. Fails if the start would risk the only copy of its records.
     pub(crate) async fn clear_start(&self, name: &NodeName) -> Result<(), Halt> {
+        self.take_precaution(name).await?;
+        let read = Box::pin(self.read_new_container(name)).await;
+        read.map_err(|error| self.run.fail(&Step::start(name).to_string(), Some(name), &error))
+    }
+
+    async fn take_precaution(&self, name: &NodeName) -> Result<(), Halt> {
         let precaution = self.plan.safeguard.precaution(name);
         let is_replaced = self.plan.replaces_log_dirs() && (!self.run.is_undoing() || self.entries.is_kept());
         let snapshot = Step::snapshot_of_data(name);
@@ -101,7 +107,7 @@ impl Harm<'_> {
     }
 
     /// Whether the node has a snapshot that is newer than its last stop.
-    fn has_snapshot(&self, name: &NodeName) -> bool {
+    pub(super) fn has_snapshot(&self, name: &NodeName) -> bool {
         let last = self.entries.all().iter().rev().find_map(|entry| match entry {
             Entry::Done { step, .. } if step.node() == Some(name) => match step {
                 Step::Snapshot { .. } => Some(true),

@@ -64,8 +64,12 @@ fn backup(prior: &Prior) -> Plan {
     Plan::backup(run(), id, BackupKind::Cluster, &pair(), prior)
 }
 
-fn recreation(prior: &Prior) -> Plan {
-    Plan::create(run(), |_| Some(Creation::Replacement), |_| true, &pair(), prior)
+/// Replaces both containers, that of `x1` by this one.
+fn recreation(body: &Value) -> impl Fn(&Prior) -> Plan {
+    |prior| Plan {
+        containers: BTreeMap::from([(name("x1"), Body(body.clone()).into())]),
+        ..Plan::create(run(), |_| Some(Creation::Replacement), |_| true, &pair(), prior)
+    }
 }
 
 /// The plan for these facts of `x1` and `b2`.
@@ -106,7 +110,7 @@ fn one_doubted_start_gets_snapshots_of_all_nodes_that_start() {
 }
 
 #[test]
-fn without_a_doubt_only_a_node_that_the_run_stops_is_worth_a_snapshot() {
+fn a_doubt_that_has_ended_is_worth_snapshots_only_if_the_run_stops_the_node() {
     let proven = [survived(doubted()), harmless()];
     assert_eq!(care(&guarded(restart, proven.clone())), SPARE_SNAPSHOTS);
     assert_eq!(care(&guarded(start_all, proven.map(down))), NO_CARE);
@@ -177,15 +181,8 @@ fn a_cold_backup_is_complete_before_an_exposed_node_starts() {
 }
 
 #[test]
-fn a_container_that_does_not_exist_yet_gets_snapshots_unless_its_start_is_known() {
-    let care_of = |is_trusted, body: &Value| {
-        let planner = |prior: &Prior| {
-            let mut plan = recreation(prior);
-            plan.containers.insert(name("x1"), Body(body.clone()).into());
-            plan
-        };
-        care(&guarded_if(is_trusted, planner, [harmless(), harmless()]))
-    };
+fn a_container_that_does_not_exist_yet_gets_snapshots_if_it_has_a_command_of_its_own() {
+    let care_of = |is_trusted, body: &Value| care(&guarded_if(is_trusted, recreation(body), [harmless(), harmless()]));
     let script = json!({"Entrypoint": ["sh", "/init"]});
     assert_eq!(care_of(false, &script), SPARE_SNAPSHOTS);
     assert_eq!(care_of(true, &script), NO_CARE);
@@ -200,10 +197,12 @@ fn a_container_that_does_not_exist_yet_gets_snapshots_unless_its_start_is_known(
 }
 
 #[test]
-fn a_new_container_is_asked_for_its_records_only_after_a_doubt() {
-    let is_asked = |x1| Check::RecordsKept.is_due(&guarded(recreation, [x1, harmless()]));
-    assert!(is_asked(doubted()));
-    assert!(!is_asked(harmless()));
+fn a_replacement_is_in_doubt_and_asked_for_its_records_unless_the_old_container_was_harmless() {
+    let replacing = |x1| guarded(recreation(&json!({})), [x1, harmless()]);
+    let plan = replacing(survived(doubted()));
+    assert_eq!(care(&plan), SNAPSHOTS);
+    assert!(Check::RecordsKept.is_due(&plan));
+    assert!(!Check::RecordsKept.is_due(&replacing(harmless())));
 }
 
 #[test]
