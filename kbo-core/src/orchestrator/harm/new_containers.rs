@@ -31,7 +31,19 @@ impl Harm<'_> {
         };
         let facts = self.o.persistently(ASK_AGAIN, read).await?;
         let refusal = match wiped_by_its_start(node, &facts) {
-            Some(wipe) => Some(wrong(wipe.message, format!("change its command or script; {TRUST}"))),
+            Some(wipe) => {
+                // Only a replacement is taken back.
+                let first = if self.plan.has(&Step::Create {
+                    node: name.clone(),
+                    replace: true,
+                }) {
+                    String::new()
+                } else {
+                    format!("run `kbo remove {name}`, ")
+                };
+                let hint = format!("{first}change its command or script, and repeat this command; {TRUST}");
+                Some(wrong(wipe.message, hint))
+            }
             None => self.unguarded_doubt(name, &facts),
         };
         match refusal {
