@@ -19,12 +19,6 @@ impl PlannedContainer {
     pub(crate) fn body(&self) -> &Body {
         &self.0
     }
-
-    /// Whether it runs another program than its image's, or Kafka's own script.
-    pub(super) fn has_own_start(&self) -> bool {
-        let program = self.0.0["Entrypoint"][0].as_str().or(self.0.0["Cmd"][0].as_str());
-        program.is_some_and(|program| !program.contains("kafka-server-start"))
-    }
 }
 
 impl From<Body> for PlannedContainer {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::shown::listed;
-use super::{Plan, PlannedContainer, Step};
+use super::{Plan, Step};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Dataset;
 use crate::machine::{Operation, Phase};
@@ -128,8 +128,7 @@ impl Plan {
         }
         // The scripts of a container that does not exist yet cannot be read.
         let is_left_to_unit = |facts: &NodeFacts| matches!(facts.container, Ok(None)) && facts.unit.is_some();
-        let is_unread = self.containers.values().any(PlannedContainer::has_own_start)
-            || started.iter().any(|(_, facts)| is_left_to_unit(facts));
+        let is_unread = !self.containers.is_empty() || started.iter().any(|(_, facts)| is_left_to_unit(facts));
         if !is_trusted && is_unread {
             safeguard
                 .snapshots

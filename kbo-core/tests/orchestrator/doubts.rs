@@ -144,12 +144,12 @@ async fn a_lease_that_is_lost_at_the_snapshot_before_a_start_leaves_no_node_down
     assert!(struck > 0);
 }
 
-/// Prepares to give every node a container that runs a script.
+/// Prepares to give every node a container of another image.
 async fn recreation(scene: &Scene, orchestrator: &Orchestrator) -> Prepared {
     scene
         .cluster
         .with_all(|node| node.defined = Some(json!({ "Image": "old" })));
-    let body = Body(json!({ "Image": "new", "Cmd": ["/prepare"] }));
+    let body = Body(json!({ "Image": "new" }));
     let bodies = scene.cluster.states().into_keys().map(|name| (name, body.clone()));
     let request = CreateRequest::new(bodies.collect()).recreate(true);
     orchestrator.prepare_create(&request).await

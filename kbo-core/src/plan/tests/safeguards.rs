@@ -1,6 +1,6 @@
 //! What a plan does for the records before a start that may harm them.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::*;
 use crate::container::Body;
@@ -64,10 +64,9 @@ fn backup(prior: &Prior) -> Plan {
     Plan::backup(run(), id, BackupKind::Cluster, &pair(), prior)
 }
 
-/// Replaces both containers, that of `x1` by this one.
-fn recreation(body: &Value) -> impl Fn(&Prior) -> Plan {
-    |prior| Plan {
-        containers: BTreeMap::from([(name("x1"), Body(body.clone()).into())]),
+fn recreation(prior: &Prior) -> Plan {
+    Plan {
+        containers: BTreeMap::from([(name("x1"), Body(json!({})).into())]),
         ..Plan::create(run(), |_| Some(Creation::Replacement), |_| true, &pair(), prior)
     }
 }
@@ -181,13 +180,10 @@ fn a_cold_backup_is_complete_before_an_exposed_node_starts() {
 }
 
 #[test]
-fn a_container_that_does_not_exist_yet_gets_snapshots_if_it_has_a_command_of_its_own() {
-    let care_of = |is_trusted, body: &Value| care(&guarded_if(is_trusted, recreation(body), [harmless(), harmless()]));
-    let script = json!({"Entrypoint": ["sh", "/init"]});
-    assert_eq!(care_of(false, &script), SPARE_SNAPSHOTS);
-    assert_eq!(care_of(true, &script), NO_CARE);
-    assert_eq!(care_of(false, &json!({"Cmd": ["kafka-server-start.sh"]})), NO_CARE);
-    assert_eq!(care_of(false, &json!({})), NO_CARE);
+fn a_container_that_does_not_exist_yet_gets_snapshots() {
+    let care_of = |is_trusted| care(&guarded_if(is_trusted, recreation, [harmless(), harmless()]));
+    assert_eq!(care_of(false), SPARE_SNAPSHOTS);
+    assert_eq!(care_of(true), NO_CARE);
 
     let mut by_unit = [harmless(), harmless()].map(down);
     by_unit[0].unit = Some(UnitFacts::default());
@@ -197,12 +193,12 @@ fn a_container_that_does_not_exist_yet_gets_snapshots_if_it_has_a_command_of_its
 }
 
 #[test]
-fn a_replacement_is_in_doubt_and_asked_for_its_records_unless_the_old_container_was_harmless() {
-    let replacing = |x1| guarded(recreation(&json!({})), [x1, harmless()]);
-    let plan = replacing(survived(doubted()));
+fn a_replacement_is_in_doubt_again_and_asked_for_its_records() {
+    let plan = guarded(recreation, [survived(doubted()), harmless()]);
     assert_eq!(care(&plan), SNAPSHOTS);
     assert!(Check::RecordsKept.is_due(&plan));
-    assert!(!Check::RecordsKept.is_due(&replacing(harmless())));
+    let trusted = guarded_if(true, recreation, [harmless(), harmless()]);
+    assert!(!Check::RecordsKept.is_due(&trusted));
 }
 
 #[test]
