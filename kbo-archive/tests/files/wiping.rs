@@ -102,6 +102,45 @@ fn a_wipe_that_spares_the_format_is_told_from_retention() {
 }
 
 #[test]
+fn a_new_format_is_told_from_the_id_that_an_upgrade_adds() {
+    let meta = |id: &str| format!("cluster.id=AkU3OEVBNTcwNTJENDM2Qg\nnode.id=4\n{id}");
+    let (none, first, second) = (meta(""), meta("directory.id=first\n"), meta("directory.id=second\n"));
+    for (before, after, has_new_bootstrap, is_wipe) in [
+        (&none, &first, false, false),
+        (&none, &first, true, true),
+        (&none, &first.replace("AkU3", "BkU3"), false, true),
+        (&none, &none, false, true),
+        (&first, &second, false, true),
+    ] {
+        let machine = in_a_volume();
+        for (name, text) in [("meta.properties", before.as_str()), ("bootstrap.checkpoint", "old")] {
+            put(&machine.data(), name, text.as_bytes());
+            let file = fs::File::open(machine.data().join(name)).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        take(&machine.dirs);
+        put(&machine.data(), "meta.properties", after.as_bytes());
+        if has_new_bootstrap {
+            put(&machine.data(), "bootstrap.checkpoint", b"new");
+        }
+        clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
+        assert_eq!(kept_segment(&machine).is_some(), is_wipe, "{before} became {after}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_fails_leaves_no_copies_on_the_disk_where_kafka_starts_next() {
+    let (first, second) = (Machine::broker(), Machine::broker());
+    fs::create_dir(second.data().join("no partition")).unwrap();
+    let dirs = [first.dirs[0].clone(), second.dirs[0].clone()];
+    kbo_archive::snapshot::take(&run(), &dirs).unwrap_err();
+    for dir in &dirs {
+        let work = kbo_archive::work::Place::of(dir).unwrap().folder(&run());
+        assert!(work.exists() && !work.join("snapshot").exists(), "{}", work.display());
+    }
+}
+
+#[test]
 fn a_snapshot_is_kept_beside_other_data_that_its_run_has_kept() {
     let machine = in_a_volume();
     take(&machine.dirs);

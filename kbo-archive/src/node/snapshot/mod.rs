@@ -49,7 +49,7 @@ const DIRS_PER_WORKER: usize = 32;
 ///
 /// # Errors
 /// [`Error::State`] if a directory is missing, contains something that an archive cannot, or is locked by a running
-/// Kafka. After an error, no snapshot exists, but remains may be in the work folder.
+/// Kafka. After an error, this call has left no snapshot.
 pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
     if dirs.iter().any(|dir| dir.of_companion) {
         let mut mirror = Mirror::new(run, dirs)?;
@@ -73,8 +73,13 @@ pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
         }
         places.push(place);
     }
-    for (spec, place) in dirs.iter().zip(&places) {
-        let report = take_one(run, spec, place)?;
+    for (at, (spec, place)) in dirs.iter().zip(&places).enumerate() {
+        let report = take_one(run, spec, place).inspect_err(|_| {
+            // The copies may have filled the disk, and Kafka starts before the run cleans up.
+            for place in &places[..=at] {
+                fs::remove_dir_all(Layout::new(&place.folder(run)).folder).ok();
+            }
+        })?;
         merge(&mut total, report);
     }
     Ok(total)

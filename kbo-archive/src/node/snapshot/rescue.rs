@@ -11,15 +11,20 @@ use kbo_core::ids::RunId;
 use super::index::{self, Entry, Kind, Layout, LinkPart, PackPart};
 use crate::disk::output::set_attributes;
 use crate::disk::output::set_owner;
+use crate::disk::regular;
 use crate::disk::tree::{self, optional};
 use crate::error::{At, Error};
 use crate::format::chunk::has_batches;
+use crate::kafka::meta_properties;
 use crate::kafka::rules::{self, DirClass};
 use crate::node::facts;
 use crate::node::previous_name::{self, Why};
 use crate::node::stage_marker::Marker;
 use crate::node::work::{DirSpec, Place};
 use crate::system::linux;
+
+/// More than any `meta.properties` has.
+const SMALL: u64 = 16 << 10;
 
 /// Whether the run has a complete snapshot of this directory.
 pub fn exists(run: &RunId, spec: &DirSpec) -> bool {
@@ -78,10 +83,9 @@ pub(crate) fn is_of_restore(run: &RunId, dirs: &[DirSpec]) -> bool {
 fn is_wiped(place: &Place, run: &RunId) -> bool {
     let now = |path: &str| fs::metadata(place.live.join(path)).ok();
     let (mut had_records, mut has_partitions) = (false, false);
-    // Nothing can be made of a damaged index, and it must not keep the folder for ever.
-    let entries = index::read(&Layout::new(&place.folder(run))).into_iter();
-    for entry in entries.flat_map(|(_, all)| all.map_while(Result::ok)) {
-        if entry.path == "meta.properties" && now(&entry.path).map(|meta| tree::mtime(&meta)) != Some(entry.mtime) {
+    let layout = Layout::new(&place.folder(run));
+    for entry in entries(&layout) {
+        if entry.path == "meta.properties" && !is_untouched(place, &entry) && !is_upgraded(place, &layout, &entry) {
             return true;
         }
         let segment = entry
@@ -98,6 +102,36 @@ fn is_wiped(place: &Place, run: &RunId) -> bool {
         }
     }
     had_records && !has_partitions
+}
+
+/// Nothing can be made of a damaged index, and it must not keep the folder for ever.
+fn entries(layout: &Layout) -> impl Iterator<Item = Entry> {
+    let index = index::read(layout).into_iter();
+    index.flat_map(|(_, all)| all.map_while(Result::ok))
+}
+
+fn is_untouched(place: &Place, entry: &Entry) -> bool {
+    fs::metadata(place.live.join(&entry.path)).is_ok_and(|meta| tree::mtime(&meta) == entry.mtime)
+}
+
+/// Whether Kafka has only added the id to a `meta.properties` from before 3.7. A format writes `bootstrap.checkpoint` too.
+fn is_upgraded(place: &Place, layout: &Layout, meta: &Entry) -> bool {
+    let old = copied_text(layout, meta).map(|text| meta_properties::parse(&text));
+    let new = regular::read_to_string(&place.live.join(&meta.path), SMALL).map(|text| meta_properties::parse(&text));
+    let (Some(old), Ok(new)) = (old, new) else { return false };
+    old.directory_id.is_none()
+        && new.directory_id.is_some()
+        && old.cluster_id == new.cluster_id
+        && entries(layout).any(|entry| entry.path == "bootstrap.checkpoint" && is_untouched(place, &entry))
+}
+
+fn copied_text(layout: &Layout, entry: &Entry) -> Option<String> {
+    let Kind::File { pack: Some(part), .. } = &entry.kind else {
+        return None;
+    };
+    let mut pack = File::open(layout.folder.join(&part.name)).ok()?;
+    pack.seek(SeekFrom::Start(part.at)).ok()?;
+    io::read_to_string(pack.take(part.len.min(SMALL))).ok()
 }
 
 /// Whether a partition has no segment but an empty one at offset 0.
