@@ -59,20 +59,6 @@ impl Safeguard {
         self.saving == Some(Saving::InWindow)
     }
 
-    /// What a printed plan has beside its phases.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        let fallback = if self.exposed.is_empty() {
-            "if that is possible"
-        } else {
-            "or else a cold one of the whole cluster"
-        };
-        let ahead = (self.saving == Some(Saving::Ahead)).then(|| format!("first make an instant backup, {fallback}"));
-        let names = listed(&Vec::from_iter(self.snapshots.iter().map(NodeName::as_str)));
-        let snapshots =
-            (!names.is_empty()).then(|| format!("keep a copy of the data on {names} until the start is over"));
-        ahead.into_iter().chain(snapshots)
-    }
-
     pub(crate) fn precaution(&self, name: &NodeName) -> Option<Precaution> {
         if self.saves_in_window() && self.exposed.contains(name) {
             return Some(Precaution::Backup);
@@ -148,6 +134,32 @@ impl Plan {
         if self.archives_in_window() {
             self.archive_first();
         }
+    }
+
+    /// Whether preflight has seen nothing to doubt, so that the snapshots are due only if a new container raises a doubt.
+    pub(crate) fn guards_only_new_containers(&self) -> bool {
+        !self.containers.is_empty() && self.safeguard.doubted.is_empty()
+    }
+
+    /// What a printed plan has beside its phases.
+    pub(super) fn safeguard_lines(&self) -> impl Iterator<Item = String> {
+        let safeguard = &self.safeguard;
+        let fallback = if safeguard.exposed.is_empty() {
+            "if that is possible"
+        } else {
+            "or else a cold one of the whole cluster"
+        };
+        let ahead =
+            (safeguard.saving == Some(Saving::Ahead)).then(|| format!("first make an instant backup, {fallback}"));
+        let condition = if self.guards_only_new_containers() {
+            "if a new container is in doubt, "
+        } else {
+            ""
+        };
+        let names = listed(&Vec::from_iter(safeguard.snapshots.iter().map(NodeName::as_str)));
+        let snapshots = (!names.is_empty())
+            .then(|| format!("{condition}keep a copy of the data on {names} until the start is over"));
+        ahead.into_iter().chain(snapshots)
     }
 
     /// For the start of data that are only a copy of a backup.

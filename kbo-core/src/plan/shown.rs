@@ -24,7 +24,7 @@ impl fmt::Display for Plan {
             .flat_map(|(name, dirs)| dirs.iter().map(move |dir| format!("{name}: {dir}")));
         section(f, "Streams state that is set aside", dirs)?;
         section(f, "left over from killed commands", self.leftovers.lines())?;
-        section(f, "safeguard", self.safeguard.lines())?;
+        section(f, "safeguard", self.safeguard_lines())?;
         for planned in &self.phases {
             let manner = match planned.is_parallel() && planned.steps.len() > 1 {
                 true => ", nodes side by side",

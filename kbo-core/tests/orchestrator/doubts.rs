@@ -8,7 +8,7 @@ use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, doubtful_start};
 use serde_json::json;
 
-use crate::harm::power;
+use crate::harm::{announces, power};
 use crate::scene::{Alone, BACKUP, Job, SHAPES, Scene};
 
 fn doubt(cluster: &FakeCluster, is_exposed: bool, wipes: bool) {
@@ -171,6 +171,41 @@ async fn a_new_container_does_not_start_on_records_that_only_it_puts_in_doubt() 
     let started = power(&orchestrator, Operation::Start).await;
     assert!(started.verdict.contains("--only data`"), "{started:#?}");
     assert_eq!(scene.store.visible().len(), scene.visible.len() + 1);
+}
+
+#[tokio::test]
+async fn new_containers_get_snapshots_only_if_one_of_them_is_in_doubt() {
+    for is_doubted in [false, true] {
+        let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+        let faults = Faults::none(scene.cluster.clock());
+        let orchestrator = scene.orchestrator(Some(&faults));
+        let prepared = recreation(&scene, &orchestrator).await;
+        let names = Vec::from_iter(scene.cluster.states().into_keys());
+        scene.cluster.with(names.last().unwrap().as_str(), |node| {
+            node.start_risk = is_doubted.then(|| doubtful_start(false));
+        });
+        let report = orchestrator.execute_alone(prepared).await;
+        let operations = faults.operations();
+        let snapshots = operations.iter().filter(|one| one.ends_with("snapshot")).count();
+        let expected = if is_doubted { names.len() } else { 0 };
+        assert_eq!((report.outcome, snapshots), (Outcome::Done, expected), "{operations:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_wipe_names_every_container_that_the_run_has_created() {
+    let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+    scene.cluster.with_all(|node| node.container = ContainerState::Missing);
+    let orchestrator = scene.orchestrator(None);
+    let prepared = recreation(&scene, &orchestrator).await;
+    announces(&scene.cluster);
+    let report = orchestrator.execute_alone(prepared).await;
+    let names = Vec::from_iter(scene.cluster.states().into_keys().map(|name| name.to_string()));
+    let (hint, removal) = (
+        report.failures[0].hint.as_ref(),
+        format!("`kbo remove {}`", names.join(" ")),
+    );
+    assert!(hint.unwrap().contains(&removal), "{report:#?}");
 }
 
 #[tokio::test]

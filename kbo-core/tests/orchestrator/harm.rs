@@ -13,7 +13,7 @@ use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, SHAPES, Scene};
 
-fn announces(cluster: &FakeCluster) {
+pub(crate) fn announces(cluster: &FakeCluster) {
     let hazard = Hazard::new(
         Deed::Empties {
             dir: "/data".to_owned(),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::Harm;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
@@ -15,6 +17,17 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 const TRUST: &str = "if you know that the start is harmless, add --trust-restart";
 
 impl Harm<'_> {
+    /// Whether the snapshots were planned only because preflight could not read the new containers, and none is in doubt.
+    pub(super) async fn are_new_containers_harmless(&self) -> bool {
+        if !self.plan.guards_only_new_containers() {
+            return false;
+        }
+        let names = self.plan.safeguard.snapshots.iter();
+        let looks = join_all(names.map(|name| self.o.log_dirs_now(name))).await;
+        let is_harmless = |facts: &NodeFacts| matches!(facts.container, Ok(Some(_))) && facts.start_risk.is_none();
+        looks.iter().all(|facts| facts.as_ref().is_ok_and(is_harmless))
+    }
+
     /// Fails if the node has a new container whose start wipes the records, or may wipe their only copy.
     pub(super) async fn read_new_container(&self, name: &NodeName) -> Result<(), StepError> {
         // An undo starts only the old containers.
@@ -32,14 +45,16 @@ impl Harm<'_> {
         let facts = self.o.persistently(ASK_AGAIN, read).await?;
         let refusal = match wiped_by_its_start(node, &facts) {
             Some(wipe) => {
-                // Only a replacement is taken back.
-                let first = if self.plan.has(&Step::Create {
-                    node: name.clone(),
-                    replace: true,
-                }) {
+                // Only a replacement is taken back, and the other new containers may have the same command.
+                let created = self.plan.steps().filter_map(|step| match step {
+                    Step::Create { node, replace: false } => Some(node.as_str()),
+                    _ => None,
+                });
+                let names = Vec::from_iter(created).join(" ");
+                let first = if names.is_empty() {
                     String::new()
                 } else {
-                    format!("run `kbo remove {name}`, ")
+                    format!("run `kbo remove {names}`, ")
                 };
                 let hint = format!("{first}change its command or script, and repeat this command; {TRUST}");
                 Some(wrong(wipe.message, hint))

@@ -86,6 +86,10 @@ impl Harm<'_> {
         if is_safe || self.run.undo().look_at([name]).await.is_up(name) {
             return Ok(());
         }
+        // The snapshot of a node that has crashed is a copy of all its records.
+        if Box::pin(self.are_new_containers_harmless()).await {
+            return Ok(());
+        }
         if precaution != Some(Precaution::Backup) {
             if Box::pin(self.run.step(&snapshot)).await.is_ok() {
                 return Ok(());

@@ -193,6 +193,14 @@ fn a_container_that_does_not_exist_yet_gets_snapshots() {
 }
 
 #[test]
+fn the_plan_says_which_snapshots_depend_on_a_new_container() {
+    let is_conditional = |plan: Plan| plan.to_string().contains("if a new container is in doubt, keep a copy");
+    assert!(is_conditional(guarded(recreation, [harmless(), harmless()])));
+    assert!(!is_conditional(guarded(recreation, [doubted(), harmless()])));
+    assert!(!is_conditional(guarded(restart, [survived(doubted()), harmless()])));
+}
+
+#[test]
 fn a_replacement_is_in_doubt_again_and_asked_for_its_records() {
     let plan = guarded(recreation, [survived(doubted()), harmless()]);
     assert_eq!(care(&plan), SNAPSHOTS);
