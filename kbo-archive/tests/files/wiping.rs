@@ -141,6 +141,19 @@ fn a_snapshot_that_fails_leaves_no_copies_on_the_disk_where_kafka_starts_next() 
 }
 
 #[test]
+fn a_snapshot_outlives_a_failed_attempt_to_take_it_again() {
+    let machine = in_a_volume();
+    let records = fs::read(machine.data().join(SEGMENT)).unwrap();
+    choose(&machine);
+    take(&machine.dirs);
+    fs::create_dir(machine.data().join("no partition")).unwrap();
+    kbo_archive::snapshot::take(&run(), &machine.dirs).unwrap_err();
+    wipe(&machine);
+    clean::remove(&machine.dirs, &CleanRequest::Run(run())).unwrap();
+    assert!(kept_segment(&machine) == Some(records));
+}
+
+#[test]
 fn a_snapshot_is_kept_beside_other_data_that_its_run_has_kept() {
     let machine = in_a_volume();
     take(&machine.dirs);

@@ -163,6 +163,30 @@ impl Layout {
         crate::node::work::create_all(&layout.links()).map(|()| layout)
     }
 
+    /// Keeps a complete snapshot until its successor is complete, because the run's journal may count on it.
+    pub(super) fn set_aside(&self) -> Result<(), Error> {
+        if !self.index().exists() {
+            return Ok(());
+        }
+        self.drop_earlier();
+        std::fs::rename(&self.folder, self.earlier()).at("rename", &self.folder)
+    }
+
+    /// If this fails, the earlier snapshot goes with the work folder.
+    pub(super) fn drop_earlier(&self) {
+        std::fs::remove_dir_all(self.earlier()).ok();
+    }
+
+    /// Puts the earlier snapshot back, if there is one. The copies of a failed one may have filled the disk that Kafka starts on.
+    pub(super) fn give_up(&self) {
+        std::fs::remove_dir_all(&self.folder).ok();
+        std::fs::rename(self.earlier(), &self.folder).ok();
+    }
+
+    fn earlier(&self) -> PathBuf {
+        self.folder.with_extension("earlier")
+    }
+
     pub(crate) fn links(&self) -> PathBuf {
         self.folder.join("links")
     }

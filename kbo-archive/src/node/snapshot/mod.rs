@@ -49,7 +49,7 @@ const DIRS_PER_WORKER: usize = 32;
 ///
 /// # Errors
 /// [`Error::State`] if a directory is missing, contains something that an archive cannot, or is locked by a running
-/// Kafka. After an error, this call has left no snapshot.
+/// Kafka. After an error, only an earlier snapshot exists.
 pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
     if dirs.iter().any(|dir| dir.of_companion) {
         let mut mirror = Mirror::new(run, dirs)?;
@@ -73,16 +73,21 @@ pub fn take(run: &RunId, dirs: &[DirSpec]) -> Result<SnapshotReport, Error> {
         }
         places.push(place);
     }
-    for (at, (spec, place)) in dirs.iter().zip(&places).enumerate() {
-        let report = take_one(run, spec, place).inspect_err(|_| {
-            // The copies may have filled the disk, and Kafka starts before the run cleans up.
-            for place in &places[..=at] {
-                fs::remove_dir_all(Layout::new(&place.folder(run)).folder).ok();
-            }
-        })?;
-        merge(&mut total, report);
+    let mut begun = Vec::new();
+    let taken = dirs.iter().zip(&places).try_for_each(|(spec, place)| {
+        let layout = Layout::new(&place.folder(run));
+        layout.set_aside()?;
+        begun.push(layout);
+        take_one(run, spec, place).map(|report| merge(&mut total, report))
+    });
+    for layout in begun {
+        if taken.is_ok() {
+            layout.drop_earlier();
+        } else {
+            layout.give_up();
+        }
     }
-    Ok(total)
+    taken.map(|()| total)
 }
 
 fn existing_place(spec: &DirSpec) -> Result<Place, Error> {
