@@ -152,7 +152,7 @@ impl Plan {
         let ahead =
             (safeguard.saving == Some(Saving::Ahead)).then(|| format!("first make an instant backup, {fallback}"));
         let condition = if self.guards_only_new_containers() {
-            "if a new container is in doubt, "
+            "if a start turns out to be in doubt, "
         } else {
             ""
         };

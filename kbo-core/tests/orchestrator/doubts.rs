@@ -193,6 +193,25 @@ async fn new_containers_get_snapshots_only_if_one_of_them_is_in_doubt() {
 }
 
 #[tokio::test]
+async fn a_failed_look_at_a_new_container_gives_snapshots_to_all_nodes_or_to_none() {
+    for at in 0.. {
+        let scene = Scene::new(Shape::COMBINED, BACKUP).await;
+        let faults = Faults::none(scene.cluster.clock()).and(at, Moment::Before, Effect::Fail(NodeErrorKind::Io));
+        let orchestrator = scene.orchestrator(Some(&faults));
+        let prepared = recreation(&scene, &orchestrator).await;
+        let report = orchestrator.execute_alone(prepared).await;
+        let operations = faults.operations();
+        let Some(struck) = operations.get(at) else { break };
+        let snapshots = operations.iter().filter(|one| one.ends_with("snapshot")).count();
+        let is_partial = snapshots % scene.cluster.states().len() != 0;
+        assert!(
+            !(is_partial && report.outcome == Outcome::Done),
+            "{struck}: {operations:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn the_refusal_of_a_wipe_names_every_container_that_the_run_has_created() {
     let scene = Scene::new(Shape::COMBINED, BACKUP).await;
     scene.cluster.with_all(|node| node.container = ContainerState::Missing);

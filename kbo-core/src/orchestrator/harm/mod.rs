@@ -41,6 +41,8 @@ pub(crate) struct HarmState {
     has_seen_records: bool,
     /// Whether a partition ends earlier than before the stop.
     is_short: bool,
+    /// What the look at the new containers has shown, before the first of them started.
+    are_new_containers_harmless: Option<bool>,
     /// The lines that the run has said, so that its undo does not repeat them.
     told: BTreeSet<String>,
     /// The topics before the first companion was started on a restored cluster; `Some(None)` if they are unknown.

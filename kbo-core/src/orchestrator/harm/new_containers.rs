@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::Harm;
+use super::baseline::LOOK;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::orchestrator::run::{StepError, wrong};
@@ -17,15 +18,27 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 const TRUST: &str = "if you know that the start is harmless, add --trust-restart";
 
 impl Harm<'_> {
-    /// Whether the snapshots were planned only because preflight could not read the new containers, and none is in doubt.
-    pub(super) async fn are_new_containers_harmless(&self) -> bool {
+    /// Whether the snapshots were planned only because preflight could not read the new containers, and no start is in doubt.
+    pub(super) async fn are_snapshots_needless(&self) -> bool {
         if !self.plan.guards_only_new_containers() {
             return false;
         }
-        let names = self.plan.safeguard.snapshots.iter();
-        let looks = join_all(names.map(|name| self.o.log_dirs_now(name))).await;
         let is_harmless = |facts: &NodeFacts| matches!(facts.container, Ok(Some(_))) && facts.start_risk.is_none();
-        looks.iter().all(|facts| facts.as_ref().is_ok_and(is_harmless))
+        let mut names = self.plan.safeguard.snapshots.iter();
+        // An undo starts only the old containers, which preflight has read.
+        if self.run.is_undoing() {
+            return names.all(|name| matches!(self.facts.nodes.get(name), Some(Ok(facts)) if is_harmless(facts)));
+        }
+        // One answer for all nodes, because only the snapshots of all make a cluster.
+        if let Some(known) = self.state().are_new_containers_harmless {
+            return known;
+        }
+        let looks = join_all(names.map(|name| self.o.within(LOOK, self.o.log_dirs_now(name)))).await;
+        let are_harmless = looks
+            .iter()
+            .all(|look| matches!(look, Some(Ok(facts)) if is_harmless(facts)));
+        self.state().are_new_containers_harmless = Some(are_harmless);
+        are_harmless
     }
 
     /// Fails if the node has a new container whose start wipes the records, or may wipe their only copy.

@@ -87,7 +87,7 @@ impl Harm<'_> {
             return Ok(());
         }
         // The snapshot of a node that has crashed is a copy of all its records.
-        if Box::pin(self.are_new_containers_harmless()).await {
+        if Box::pin(self.are_snapshots_needless()).await {
             return Ok(());
         }
         if precaution != Some(Precaution::Backup) {

@@ -194,7 +194,10 @@ fn a_container_that_does_not_exist_yet_gets_snapshots() {
 
 #[test]
 fn the_plan_says_which_snapshots_depend_on_a_new_container() {
-    let is_conditional = |plan: Plan| plan.to_string().contains("if a new container is in doubt, keep a copy");
+    let is_conditional = |plan: Plan| {
+        plan.to_string()
+            .contains("if a start turns out to be in doubt, keep a copy")
+    };
     assert!(is_conditional(guarded(recreation, [harmless(), harmless()])));
     assert!(!is_conditional(guarded(recreation, [doubted(), harmless()])));
     assert!(!is_conditional(guarded(restart, [survived(doubted()), harmless()])));
