@@ -1,7 +1,7 @@
 //! What the carrier, the runner and the survey of pods share.
 //!
 //! The central machine asks Kubernetes through [`Kubectl`], which knows the user's logins. Kafka's image has no kubectl, so an agent
-//! uses [`Api`] with the token of its pod. Both look into Kafka's container through a [`Shell`].
+//! uses `Api` with the token of its pod. Both look into Kafka's container through a `Shell`.
 
 mod api;
 mod charter;
