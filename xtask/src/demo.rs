@@ -77,8 +77,8 @@ fn act(world: &World) -> Result<String> {
     let before = data::digest(&world.lab)?;
     table(&world.lab)?;
 
-    step("kbo backup: stop, snapshot, start; archive while the cluster runs again");
-    let backup = world.kbo.json(&["backup"])?;
+    step("kbo backup --cold: stop, snapshot, start; archive while the cluster runs again");
+    let backup = world.kbo.json(&["backup", "--cold"])?;
     let id = backup["id"].as_str().context("the backup has no id")?.to_owned();
     let down_for_backup = window(&backup)?;
     print(&format!(

@@ -145,7 +145,7 @@ fn backup(world: &World, fate: Fate, figures: &mut Figures) -> Result<Option<Unp
     let before = newest(world)?;
     let clients = Clients::begin(&world.lab, world.kbo.scratch(), true)?;
     let begun = now()?;
-    let memory = meet(world, world.kbo.spawn(&["backup"])?, fate, figures)?;
+    let memory = meet(world, world.kbo.spawn(&["backup", "--cold"])?, fate, figures)?;
     let work = clients.finish()?;
     world.is_whole()?;
     let id = newest(world)?.filter(|id| before.as_ref() != Some(id));

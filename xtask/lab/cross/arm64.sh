@@ -51,7 +51,7 @@ if package/bin/kbo backup >refusal 2>&1; then exit 1; fi
 grep linux-aarch64/kbo refusal
 install -D "$CARGO_TARGET_DIR/$target/debug/kbo" -t package/libexec/kbo/linux-aarch64
 sha256sum package/bin/kbo package/libexec/kbo/*/kbo >package/libexec/kbo/SHA256SUMS
-package/bin/kbo backup
+package/bin/kbo backup --cold
 package/bin/kbo verify --deep
 seq 5 | orders -P
 package/bin/kbo restore latest --yes

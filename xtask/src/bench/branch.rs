@@ -30,7 +30,7 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
             site.produce(more * 100_000_000)?;
             site.lab
                 .client_run(["commit-group", "--topic", TOPIC, "--group", "readers"])?;
-            bench.kbo.run(&["backup"])?;
+            bench.kbo.run(&["backup", "--cold"])?;
             site.settle()?;
             let size = format!("{} GB", tenths as f64 / 10.0);
             further.push(bench.times(table, &size, pairs)?);

@@ -16,7 +16,7 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
     let bytes = (gb * 1_000_000_000).to_string();
     lab.client_run(["create", "--topic", "copied", "--partitions", "6"])?;
     lab.client_run(["produce", "--topic", "copied", "--size", "1000", "--bytes", &bytes])?;
-    kbo.run(&["backup"])?;
+    kbo.run(&["backup", "--cold"])?;
     let seconds = |more: &[&str]| kbo.seconds(&[&["restore", "latest", "--yes", "--parallel", "3"], more].concat());
     let times = (0..pairs).map(|_| {
         // Like the clone, the original has to fetch the records.

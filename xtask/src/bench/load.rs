@@ -64,7 +64,7 @@ fn measure(rows: &mut Vec<String>, fill: impl FnOnce(&Lab) -> Result<String>) ->
     let lab = Lab::up(Kind::Ssh)?;
     let kbo = Kbo::release(&lab)?;
     let what = fill(&lab)?;
-    let backup = kbo.run(&["backup"])?;
+    let backup = kbo.run(&["backup", "--cold"])?;
     let (verify, topics) = (kbo.seconds(&["verify", "latest", "--deep"])?, kbo.seconds(&["topics"])?);
     let restore = kbo.run(&["restore", "latest", "--yes"])?;
     let seconds = [

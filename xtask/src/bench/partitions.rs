@@ -64,7 +64,7 @@ pub(super) fn measure(table: &mut Table, pairs: usize) -> Result<()> {
         topics = seed.topics;
         // Its group makes Kafka create the topic for offsets.
         read(Command::new("sh").env("KAFKA_BOOTSTRAP_SERVERS", &bootstrap))?;
-        kbo.run(&["backup"])?;
+        kbo.run(&["backup", "--cold"])?;
         let (mut in_a_row, mut when_ready) = (vec![], vec![]);
         for _ in 0..pairs {
             // These use up the spares.

@@ -17,7 +17,7 @@ pub(super) fn measure(table: &mut Table, pairs: usize) -> Result<()> {
     let lab = Lab::up_as(&Shape::small(), None)?;
     let kbo = Kbo::release(&lab)?;
     files::spread(&lab, PARTITIONS)?;
-    kbo.run(&["backup"])?;
+    kbo.run(&["backup", "--cold"])?;
     let (topic, partitions) = (format!("{}-0", files::TOPIC), PARTITIONS.to_string());
     let ask = || {
         let begun = Instant::now();

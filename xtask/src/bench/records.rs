@@ -33,7 +33,7 @@ pub(super) fn measure(table: &mut Table, gb: u64, pairs: usize) -> Result<()> {
         "--records",
         &(gb * 1_000_000).to_string(),
     ])?;
-    kbo.run(&["backup"])?;
+    kbo.run(&["backup", "--cold"])?;
     let what = format!("{gb} GB a broker");
     cat(&kbo, table, &what, pairs)?;
     replay(&lab, &kbo, table, &what, pairs)?;

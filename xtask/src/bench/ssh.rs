@@ -17,7 +17,7 @@ pub(super) fn measure(lab: &Lab, kbo: &Kbo, table: &mut Table, what: &str) -> Re
     let mut pairs = vec![];
     for _ in 0..ROUNDS {
         let theirs = openssh(lab)?;
-        let report = kbo.run(&["backup"])?;
+        let report = kbo.run(&["backup", "--cold"])?;
         let ours = phase(&report, "archiving")?;
         crate::say(&format!(
             "bench: archiving over SSH: {ours:.1} s, OpenSSH {theirs:.1} s"

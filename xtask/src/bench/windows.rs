@@ -12,7 +12,7 @@ const RESTART: &str = "`kbo restart`";
 
 pub(super) fn backup(kbo: &Kbo, table: &mut Table, what: &str, pairs: usize, limit: f64) -> Result<()> {
     let name = format!("window of a cold backup, {what}");
-    pairs_of(kbo, table, name, pairs, limit, &["restart"], &["backup"])
+    pairs_of(kbo, table, name, pairs, limit, &["restart"], &["backup", "--cold"])
 }
 
 pub(super) fn restore(kbo: &Kbo, table: &mut Table, what: &str, pairs: usize) -> Result<()> {
@@ -71,7 +71,7 @@ pub(super) fn by_size(table: &mut Table, sizes: &[u32], pairs: usize) -> Result<
             "1",
         ])?;
         kbo.run(&["restart"])?;
-        let backup = |parallel: &str| window(&kbo.run(&["backup", "--parallel", parallel])?);
+        let backup = |parallel: &str| window(&kbo.run(&["backup", "--cold", "--parallel", parallel])?);
         let windows = (0..pairs).map(|_| Ok([backup("3")?, backup("1")?]));
         let windows = windows.collect::<Result<Vec<_>>>()?;
         let name = format!("window of a cold backup with `--parallel 3`, {brokers} brokers");

@@ -37,7 +37,7 @@ fn beside_archives(world: &mut World) -> Result<()> {
     };
     let earlier = listed(world)?;
     let kbo = world.kbo.with("KBO_LIMITS_STORE_TIMEOUT_SECONDS", "120");
-    let mut run = kbo.spawn(&["backup"])?;
+    let mut run = kbo.spawn(&["backup", "--cold"])?;
     run.await_any_step(
         &before
             .keys()
@@ -69,7 +69,7 @@ fn under_load(world: &mut World) -> Result<()> {
     let before = stamps(world)?;
     let acked_before = data::count(&world.lab, data::LOADED)?.unwrap_or(0);
     let probe = world.lab.probe(data::LOADED)?;
-    let report = world.kbo.json(&["backup"])?;
+    let report = world.kbo.json(&["backup", "--cold"])?;
     let probed = probe.finish()?;
     world.note_window("backup", &report);
     world.note(format!(

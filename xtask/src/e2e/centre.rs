@@ -24,7 +24,7 @@ fn lost(world: &mut World) -> Result<()> {
     let server = Running::start(&scratch.join("server"))?;
     let kbo = configured(world, &server, &scratch)?;
     kbo.expect(0, &["repository", "init"])?;
-    let report = kbo.json(&["backup"])?;
+    let report = kbo.json(&["backup", "--cold"])?;
     world.note_window("backup", &report);
     let id = text(&report, "id")?;
     let requests = &report["data"]["requests"];

@@ -98,7 +98,7 @@ impl<'a> Few<'a> {
     /// Makes a backup, deletes a topic and restores the backup. Returns the two windows as text.
     fn survives_disaster(&self) -> Result<Vec<String>> {
         let digest = self.digest()?;
-        let report = self.kbo.json(&["backup"])?;
+        let report = self.kbo.json(&["backup", "--cold"])?;
         let id = text(&report, "id")?;
         let mut windows = vec![window("backup", &report)];
         self.kbo.expect(0, &["verify", &id])?;

@@ -255,7 +255,7 @@ fn refilled(world: &mut World) -> Result<()> {
     let broker = world.broker(1);
     world.lab.stop(&broker)?;
     world.lab.wipe_data(&broker)?;
-    world.kbo.expect(3, &["backup"])?.says("would hold nothing")?;
+    world.kbo.expect(3, &["backup", "--cold"])?.says("would hold nothing")?;
     let id = world.lab.cluster_id();
     world.kbo.expect(0, &["stop", &broker])?;
     world.kbo.expect(0, &["format", &broker, "--cluster-id", id])?;

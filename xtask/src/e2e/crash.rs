@@ -33,7 +33,7 @@ fn killed_backup(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
     let listed = world.kbo.json(&["list"])?;
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3)), format!("stop {}", world.broker(2))])?;
     run.kill()?;
     world.kbo.expect(1, &["status"])?.says("recover")?;
@@ -53,7 +53,7 @@ fn abandoned_backup(world: &mut World) -> Result<()> {
     let mut run = world
         .kbo
         .with("KBO_LIMITS_LEASE_GRACE_SECONDS", "5")
-        .spawn(&["backup"])?;
+        .spawn(&["backup", "--cold"])?;
     run.await_steps(&[
         format!("stop {}", world.broker(1)),
         format!("stop {}", world.controller(3)),
@@ -95,11 +95,11 @@ fn killed_restore(world: &mut World) -> Result<()> {
 fn interrupted(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3))])?;
     // A small cluster is back within seconds.
     run.signal("-STOP")?;
-    let second = world.kbo.expect(6, &["backup"]);
+    let second = world.kbo.expect(6, &["backup", "--cold"]);
     // As when the terminal is closed.
     run.signal("-HUP")?;
     run.signal("-CONT")?;

@@ -35,7 +35,7 @@ fn looking(world: &mut World) -> Result<()> {
 
 fn disaster(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
-    let report = world.kbo.json(&["backup"])?;
+    let report = world.kbo.json(&["backup", "--cold"])?;
     world.note_window("backup", &report);
     let id = world.remember(&report, digest.clone())?.id;
     world.kbo.expect(0, &["verify", &id])?;
@@ -62,7 +62,7 @@ fn stopped_and_interrupted(world: &mut World) -> Result<()> {
     let node = world.controller(3);
     world.lab.stop(&node)?;
     let before = nodes::containers(&world.lab)?;
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3)), format!("stop {}", world.broker(2))])?;
     run.interrupt()?;
     run.end()?.expect(130)?;
@@ -76,7 +76,7 @@ fn in_parallel(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
     let [one, two, three] = [1, 2, 3].map(|number| world.broker(number));
-    let backup = ["backup", "--parallel", "3"];
+    let backup = ["backup", "--cold", "--parallel", "3"];
     let plan = world.kbo.expect(0, &[&backup[..], &["--dry-run"]].concat())?;
     plan.says(&format!("stop {three}, {two} and {one} at once"))?;
     let report = world.kbo.json(&backup)?;
@@ -96,7 +96,7 @@ fn in_parallel(world: &mut World) -> Result<()> {
 fn killed(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3)), format!("stop {}", world.broker(2))])?;
     run.kill()?;
     world.kbo.expect(0, &["recover"])?;

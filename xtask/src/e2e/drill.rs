@@ -132,7 +132,7 @@ fn unserved(world: &mut World) -> Result<()> {
     let aborted = replica(world, &broker, "transactional-0")?.join("00000000000000000000.txnindex");
     let whole = fs::read(&aborted)?;
     fs::write(&aborted, [])?;
-    let id = while_changed(&[(index, entries)], || text(&kbo.json(&["backup"])?, "id"));
+    let id = while_changed(&[(index, entries)], || text(&kbo.json(&["backup", "--cold"])?, "id"));
     fs::write(&aborted, whole)?;
     kbo.expect(0, &["start"])?;
     world.lab.client_run(["delete", "--topic", "skipped"])?;

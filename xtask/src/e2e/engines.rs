@@ -39,7 +39,7 @@ fn engines_restart(world: &mut World) -> Result<()> {
 }
 
 fn in_the_window(world: &mut World, backup: &super::world::Backup) -> Result<()> {
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     restart_engines(world, &mut run, &[1, 2, 3])?;
     let ran = run.end()?.expect(1)?.says("snapshot is void")?;
     ran.says(&world.broker(3))?;
@@ -75,7 +75,7 @@ fn restart_engines(world: &World, run: &mut Running, brokers: &[usize]) -> Resul
 fn operator_stops(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let kbo = world.kbo.with("KBO_LIMITS_LEASE_GRACE_SECONDS", "5");
-    let mut run = kbo.spawn(&["backup"])?;
+    let mut run = kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[
         format!("stop {}", world.broker(1)),
         format!("stop {}", world.controller(3)),

@@ -36,7 +36,7 @@ fn frozen_store(world: &mut World) -> Result<()> {
         .with("KBO_STORAGE_COLD", &disk.0)
         .with("KBO_LOG_FILE", format!("{}/kbo.log", disk.0))
         .with("KBO_LIMITS_STORE_TIMEOUT_SECONDS", "5");
-    let mut run = kbo.spawn(&["backup"])?;
+    let mut run = kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3))])?;
     let frozen = Frozen::freeze(&disk.0)?;
     // The disk stays frozen until the run has ended and the cluster is up again.
@@ -47,13 +47,14 @@ fn frozen_store(world: &mut World) -> Result<()> {
         .says("kbo recover")?
         .says("the last lines may be missing")?;
     nodes::as_found(&world.lab, &before).context("while the store is frozen")?;
-    kbo.expect(6, &["backup"])?.says("waits for the store's disk")?;
+    kbo.expect(6, &["backup", "--cold"])?
+        .says("waits for the store's disk")?;
     drop(frozen);
     let listed = kbo.json(&["list"])?;
     if listed["data"].as_array().is_none_or(|backups| !backups.is_empty()) {
         bail!("an abandoned backup is listed after the thaw: {listed}");
     }
-    kbo.expect(0, &["backup", "--wait", "60"])?
+    kbo.expect(0, &["backup", "--cold", "--wait", "60"])?
         .says("a previous run died")?;
     kbo.expect(0, &["verify", "latest"])?;
     drop(disk);
@@ -100,7 +101,7 @@ fn interrupted_twice(run: Running, hung: &str) -> Result<()> {
 fn silent_engine(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let node = world.broker(2);
-    let mut run = impatient(world).spawn(&["backup"])?;
+    let mut run = impatient(world).spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {node}")])?;
     // The engine is suspended: the kernel still accepts connections, but nothing answers.
     let signal = |name: &str| world.lab.exec(&node, &["pkill", name, "-x", "dockerd"]);
@@ -133,7 +134,7 @@ fn disk_of_a_node(world: &mut World) -> Result<()> {
 fn full_beside_archives(world: &World, node: &str) -> Result<()> {
     world.lab.wait_ready(super::WHOLE)?;
     let before = nodes::containers(&world.lab)?;
-    let mut run = world.kbo.spawn(&["backup"])?;
+    let mut run = world.kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("archive config of {node}")])?;
     nodes::signal_agents(&world.lab, node, "-STOP")?;
     // The floor is 5 % of 4 GiB.
@@ -174,7 +175,7 @@ fn snapshots(world: &World) -> Result<Vec<String>> {
 fn frozen_in_the_window(world: &World, node: &str) -> Result<()> {
     world.lab.wait_ready(super::WHOLE)?;
     let kbo = impatient(world);
-    let mut run = kbo.spawn(&["backup"])?;
+    let mut run = kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {node}")])?;
     let fsfreeze = |action: &str| inside(world, node, &format!("fsfreeze {action} /data/disk"));
     fsfreeze("--freeze")?;

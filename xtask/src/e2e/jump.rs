@@ -19,7 +19,7 @@ fn behind_a_jump_host(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let kbo = world.kbo.configured(by_name(world)?);
     kbo.expect(0, &["check"])?;
-    let report = kbo.json(&["backup"])?;
+    let report = kbo.json(&["backup", "--cold"])?;
     world.note_window("backup", &report);
     let id = text(&report, "id")?;
     data::write_since(&world.lab, 5_000_000)?;

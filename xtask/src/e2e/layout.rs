@@ -36,7 +36,7 @@ fn parted(world: &mut World) -> Result<()> {
     kbo.expect(0, &["run", "--recreate"])?;
     data::write_since(&world.lab, 5_000_000)?;
     let before = data::count(&world.lab, data::SINCE)?;
-    let report = kbo.json(&["backup"])?;
+    let report = kbo.json(&["backup", "--cold"])?;
     world.note_window("backup", &report);
     let id = text(&report, "id")?;
     kbo.expect(0, &["verify", &id])?;
@@ -80,7 +80,7 @@ fn mounted(world: &mut World) -> Result<()> {
 
 fn on_disks(world: &mut World, nodes: &[&str]) -> Result<()> {
     let digest = data::digest(&world.lab)?;
-    let ran = world.kbo.expect(0, &["--json", "backup", "--only", "data"])?;
+    let ran = world.kbo.expect(0, &["--json", "backup", "--cold", "--only", "data"])?;
     if ran.tells("cannot be hardlinked") {
         bail!("a log dir that is a mount point was copied instead of hardlinked");
     }
@@ -140,7 +140,7 @@ fn offline(world: &World, kbo: &Kbo) -> Result<()> {
                     .says("log dir offline")?
                     .says("--allow-degraded")?;
             }
-            let id = text(&kbo.json(&["backup", "--allow-degraded"])?, "id")?;
+            let id = text(&kbo.json(&["backup", "--cold", "--allow-degraded"])?, "id")?;
             kbo.expect(0, &["show", &id])?.says("degraded")
         });
     system(&["chattr", "-i", &dir])?;

@@ -29,14 +29,14 @@ fn two_centres(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let before = nodes::containers(&world.lab)?;
     let run = {
-        let mut run = world.kbo.spawn(&["backup"])?;
+        let mut run = world.kbo.spawn(&["backup", "--cold"])?;
         run.await_steps(&[format!("stop {}", world.broker(3))])?;
         run
     };
     let other = world
         .kbo
         .with("KBO_STORAGE_COLD", world.kbo.scratch().join("second-centre"));
-    let refused = other.expect(3, &["backup"])?;
+    let refused = other.expect(3, &["backup", "--cold"])?;
     refused
         .says("belongs to a living run of another kbo")?
         .says(&format!("pid {}", run.pid()))?;

@@ -31,9 +31,9 @@ fn bars(world: &mut World) -> Result<()> {
     let folder = world.kbo.scratch().to_owned();
     let told = |why: String| anyhow!(why);
     for (command, phase, columns) in [
-        (&["backup"][..], "archiving", 80),
+        (&["backup", "--cold"][..], "archiving", 80),
         (&["restore", "latest", "--full", "--yes"], "staging", 80),
-        (&["backup", "--only", "data"], "archiving", 40),
+        (&["backup", "--cold", "--only", "data"], "archiving", 40),
     ] {
         let arguments = [&["--config", config], command].concat();
         let limit = Duration::from_secs(600);

@@ -37,7 +37,7 @@ fn restarts(world: &mut World) -> Result<()> {
 fn backup_and_restore(world: &mut World, backup: &super::world::Backup) -> Result<()> {
     // The backup may be an earlier case's, and others may have added groups since.
     let (listed, found) = (world.kbo.json(&["list"])?, data::digest(&world.lab)?);
-    let ran = between_two_steps(world, &["backup"])?;
+    let ran = between_two_steps(world, &["backup", "--cold"])?;
     all_up(world)?;
     // Controllers have the policy `always`, so they run as well. The first node to be checked voids the backup.
     ran.expect(1)?

@@ -31,7 +31,7 @@ fn dynamic(world: &mut World) -> Result<()> {
     voters(world, &[1, 2, 3])?;
     data::write_since(&world.lab, 1_000_000)?;
     let before = data::count(&world.lab, data::SINCE)?;
-    let report = world.kbo.json(&["backup", "--only", "data"])?;
+    let report = world.kbo.json(&["backup", "--cold", "--only", "data"])?;
     let of_dynamic = text(&report, "id")?;
     world.kbo.expect(0, &["verify", &of_dynamic])?;
     // Its voters are known by addresses that the running cluster has.

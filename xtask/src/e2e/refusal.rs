@@ -195,7 +195,7 @@ fn removed_by_engine(world: &mut World) -> Result<()> {
     let path = world.kbo.scratch().join("brief.toml");
     let named = format!("\nname = {node:?}\n");
     fs::write(&path, text.replace(&named, &format!("{named}container = \"brief\"\n")))?;
-    let kbo = world.kbo.configured(path);
+    let kbo = world.kbo.configured(path).with("KBO_BACKUP_MODE", "cold");
     let told = ["check", "backup"]
         .iter()
         .try_for_each(|command| kbo.expect(3, &[command])?.says("--rm").map(drop));
@@ -204,7 +204,7 @@ fn removed_by_engine(world: &mut World) -> Result<()> {
     nodes::untouched(&world.lab, &before)
 }
 
-/// A broker that was killed and not started again. kbo refuses the backup by default. With `--allow-degraded`, the
+/// A broker that was killed and not started again. kbo refuses a cold backup by default. With `--allow-degraded`, the
 /// manifest records what is incomplete.
 fn killed_broker(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
@@ -219,15 +219,14 @@ fn killed_broker(world: &mut World) -> Result<()> {
         },
     )?;
     let before = nodes::containers(&world.lab)?;
+    let cold = world.kbo.with("KBO_BACKUP_MODE", "cold");
     for command in ["check", "backup"] {
-        world
-            .kbo
-            .expect(3, &[command])?
+        cold.expect(3, &[command])?
             .says("did not stop cleanly")?
             .says("--allow-degraded")?;
     }
     nodes::untouched(&world.lab, &before)?;
-    let report = world.kbo.json(&["backup", "--allow-degraded"])?;
+    let report = cold.json(&["backup", "--allow-degraded"])?;
     world.note_window("degraded", &report);
     let id = text(&report, "id")?;
     if world.manifest(&id)?["degraded"].as_array().is_none_or(Vec::is_empty) {

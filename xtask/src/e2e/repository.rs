@@ -15,7 +15,7 @@ fn by_restic(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let (kbo, repository) = configured(world)?;
     kbo.expect(0, &["repository", "init"])?;
-    kbo.json(&["backup"])?;
+    kbo.json(&["backup", "--cold"])?;
     data::write_since(&world.lab, 20_000_000)?;
     let restored = world.kbo.scratch().join("restored-by-restic");
     let of_cluster = format!("/kbo/{}/cluster", world.lab.cluster_name());

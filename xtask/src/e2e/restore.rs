@@ -69,7 +69,7 @@ fn stopped_node(world: &mut World) -> Result<()> {
     let node = world.controller(3);
     world.lab.stop(&node)?;
     let before = nodes::containers(&world.lab)?;
-    let ran = world.kbo.expect(0, &["--json", "backup", "--only", "data"])?;
+    let ran = world.kbo.expect(0, &["--json", "backup", "--cold", "--only", "data"])?;
     nodes::as_found(&world.lab, &before).context("after the backup")?;
     let report = ran.document()?;
     ran.says(&format!("the container {node} is stopped"))?;

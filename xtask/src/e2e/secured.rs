@@ -171,7 +171,7 @@ fn survives(world: &mut World) -> Result<()> {
     need(world)?;
     let digest = world.seeded()?;
     let probe = world.lab.probe(data::LOADED)?;
-    let report = world.kbo.json(&["backup"])?;
+    let report = world.kbo.json(&["backup", "--cold"])?;
     let probed = probe.finish()?;
     world.note_window("backup", &report);
     if probed["failed"].as_u64() != Some(0) {

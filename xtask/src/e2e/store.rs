@@ -33,7 +33,7 @@ fn in_small_store(world: &World, mount: &str) -> Result<()> {
 
     // There is enough space at preflight, but not when the archives are written.
     system(&["mount", "-o", "remount,size=4g", mount])?;
-    let mut run = kbo.spawn(&["backup"])?;
+    let mut run = kbo.spawn(&["backup", "--cold"])?;
     run.await_steps(&[format!("stop {}", world.broker(3)), format!("stop {}", world.broker(2))])?;
     system(&["mount", "-o", "remount,size=4m", mount])?;
     run.end()?.expect(1)?;

@@ -61,7 +61,7 @@ impl World {
             return Ok(backup.clone());
         }
         let digest = self.seeded()?;
-        let report = self.kbo.json(&["backup"])?;
+        let report = self.kbo.json(&["backup", "--cold"])?;
         self.remember(&report, digest)
     }
 

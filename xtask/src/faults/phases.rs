@@ -116,12 +116,14 @@ impl Phase {
 
     fn begin(&self, stage: &Stage, kbo: &Kbo) -> Result<Running> {
         let mut run = match self.of {
-            Of::Backup => kbo.spawn(&["--json", "backup"])?,
+            Of::Backup => kbo.spawn(&["--json", "backup", "--cold"])?,
             Of::Instant => {
                 kbo.with("KBO_LIMITS_FREEZE_MS", frozen::LIMIT_MS)
                     .spawn(&["--json", "backup", "--instant"])?
             }
-            Of::Rotation => kbo.with("KBO_RETENTION_DAYS", "30").spawn(&["--json", "backup"])?,
+            Of::Rotation => kbo
+                .with("KBO_RETENTION_DAYS", "30")
+                .spawn(&["--json", "backup", "--cold"])?,
             Of::Restore => kbo.spawn(&["--json", "restore", &stage.backup, "--yes"])?,
             Of::Topics | Of::TopicsUndo => {
                 let mut run = kbo.spawn(
@@ -156,7 +158,7 @@ impl Phase {
 
 /// Starts a backup and waits until two brokers are down.
 fn stopped(kbo: &Kbo) -> Result<Running> {
-    let mut run = kbo.spawn(&["--json", "backup"])?;
+    let mut run = kbo.spawn(&["--json", "backup", "--cold"])?;
     match run.says(" step=stop kafka-broker-2 seconds=")? {
         true => Ok(run),
         false => bail!("the backup ended before its window"),

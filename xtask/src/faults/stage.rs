@@ -90,7 +90,7 @@ impl Stage {
         }
         fill(&mut self.client)?;
         self.backed_up = self.digest()?;
-        let report = self.kbo.json(&["backup"])?;
+        let report = self.kbo.json(&["backup", "--cold"])?;
         self.backup = crate::e2e::text(&report, "id")?;
         self.now = self.backed_up.clone();
         Ok(())

@@ -160,7 +160,7 @@ fn beside_tar(site: &Site, rounds: u32) -> Result<Samples> {
 fn onto_empty(site: &Site, restic: &Peer, rounds: u32) -> Result<Samples> {
     let (kbo, data, mut samples) = (site.kbo(Store::Repository)?, site.bytes()?, Samples::default());
     kbo.run(&["stop"])?;
-    kbo.run(&["backup"])?;
+    kbo.run(&["backup", "--cold"])?;
     restic.back_up(&site.log_dirs()?)?;
     for _ in 0..rounds {
         site.lab.brokers().try_for_each(|node| site.lab.wipe_data(&node.name))?;

@@ -111,7 +111,7 @@ fn memory(site: &Site, stores: &[Store<'_>]) -> Result<Vec<Figure>> {
     let data = site.bytes()?;
     let backups = kbos
         .iter()
-        .map(|kbo| site.measure(kbo, &["backup"]))
+        .map(|kbo| site.measure(kbo, &["backup", "--cold"]))
         .collect::<Result<Vec<_>>>()?;
     let mut figures = vec![];
     for ((store, kbo), backup) in stores.iter().zip(&kbos).zip(backups) {

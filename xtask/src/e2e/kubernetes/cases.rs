@@ -389,7 +389,8 @@ fn operated(site: &mut Site) -> Result<()> {
         site.expect(3, line)?.says("an operator owns the pod")?;
     }
     site.admin("kbo role --instant --namespace strimzi | kubectl apply -f -")?;
-    site.expect(0, "backup")?.says("the backup is an instant one")?;
+    site.expect(0, "backup --name owned")?
+        .says("the backup is an instant one")?;
     for line in ["restore latest --yes", "restore latest --topic plain --yes"] {
         site.expect(3, line)?.says("an operator owns the pod")?;
     }

@@ -54,7 +54,7 @@ pub(crate) fn measure(pairs: usize) -> Result<Timing> {
             site.ready().map(|()| time)
         };
         let (deleted, held) = (by_hand(DELETE)?, by_hand(HOLD)?);
-        let report = site.kbo.json(&site.words("backup"))?["data"].take();
+        let report = site.kbo.json(&site.words("backup --cold"))?["data"].take();
         let window = report["window_seconds"].as_f64().context("the run has no window")?;
         timing.windows.push([deleted, window]);
         timing.held.push([held, window]);

@@ -30,7 +30,7 @@ fn wiped(site: &mut Site) -> Result<()> {
     ))?;
     initialise(site, "true")?;
     site.expect(0, "backup --cold --name first")?;
-    for command in ["backup", "restore first --yes"] {
+    for command in ["backup --cold", "restore first --yes"] {
         let digest = site.write()?;
         initialise(site, "sh /scripts/init.sh")?;
         let ran = site.expect(4, command)?.says("wiped")?;

@@ -31,13 +31,13 @@ fn from_a_repository(scene: &mut Scene) -> Result<()> {
     let digest = seeded(scene, 1)?;
     let (kbo, repository) = beside_store(&scene.kbo, &scene.dir.join("kbo.toml"))?;
     kbo.expect(0, &["repository", "init"])?;
-    let id = text(&kbo.json(&["backup"])?, "id")?;
+    let id = text(&kbo.json(&["backup", "--cold"])?, "id")?;
     kbo.expect(0, &["verify", &id])?;
     restic(&kbo, &repository)?;
     unchanged(scene, &digest).context("after the backup")?;
 
     let first = bytes(&repository)?;
-    let again = kbo.json(&["backup"])?;
+    let again = kbo.json(&["backup", "--cold"])?;
     let more = bytes(&repository)? - first;
     // Markers, checkpoints and offsets change with each restart; the records do not.
     ensure!(
@@ -63,7 +63,7 @@ fn discarded(scene: &mut Scene) -> Result<()> {
     scene.start()?;
     scene.create_topic("orders", &[])?;
     scene.produce("orders", 100)?;
-    let run = scene.kbo.spawn(&["backup"])?;
+    let run = scene.kbo.spawn(&["backup", "--cold"])?;
     scene.node.docker(&["wait", &scene.node.name])?;
     let _ = scene.node.wipe();
     run.end()?.says("removed")?;

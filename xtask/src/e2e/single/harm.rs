@@ -176,7 +176,7 @@ fn failed_start(scene: &mut Scene) -> Result<()> {
     let project = Project::filled(scene, Image::APACHE, &[&command(DRAWS)])?;
     let backup = project
         .kbo
-        .expect(4, &["backup", "--trust-restart", "--json"])?
+        .expect(4, &["backup", "--cold", "--trust-restart", "--json"])?
         .document()?;
     let id = backup["id"].as_str().context("there is no backup")?;
     project.kbo.expect(0, &["verify", id, "--deep"])?;

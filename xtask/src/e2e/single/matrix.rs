@@ -171,7 +171,7 @@ fn play(scene: &Scene, image: Image, version: &str) -> Result<[bool; COLUMNS.len
 }
 
 fn backup(row: &mut Row<'_>) -> Result<()> {
-    let records = row.project.backs_up(&["backup"])?;
+    let records = row.project.backs_up(&["backup", "--cold"])?;
     row.cold = Some((text(&row.project.kbo.json(&["show", "latest"])?, "id")?, records));
     Ok(())
 }

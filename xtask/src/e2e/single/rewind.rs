@@ -131,7 +131,7 @@ fn start_with_two_log_dirs(scene: &mut Scene) -> Result<()> {
 /// The last record of `table` is in the active segment. That proves enough after a restart, but not after a move.
 fn restart_and_move(scene: &mut Scene) -> Result<()> {
     let cut = "restore latest --topic table --until 100 --dry-run";
-    kbo(scene, 0, "backup")?;
+    kbo(scene, 0, "backup --cold")?;
     kbo(scene, 0, cut)?.says("table-0 is CUT at offset 100 of 101")?;
     client(scene, "move --topic table --to 1")?;
     scene.back_up()?;

@@ -87,7 +87,7 @@ fn certificates(site: &Site) -> Result<()> {
 pub(super) fn in_containers(scene: &mut Scene) -> Result<()> {
     let mut site = Site::running(scene, 3)?;
     let (kbo, before, image) = (site.kbo.clone(), site.digest()?, scene.node.image.clone());
-    kbo.expect(0, &["backup"])?;
+    kbo.expect(0, &["backup", "--cold"])?;
     kbo.expect(0, &["stop"])?;
     kbo.expect(2, &["drill"])?.says("--image")?;
     kbo.expect(0, &["drill", "--image", &image])?;
@@ -122,7 +122,7 @@ pub(super) fn in_containers(scene: &mut Scene) -> Result<()> {
         kbo.expect(0, &[&restore[..], &["--image", &image]].concat())?;
         site.client = Some(Machine::client("10.79.0.11:9092".to_owned(), 3)?);
         site.serves(&before, "a restore into containers")?;
-        kbo.configured(file.clone()).expect(0, &["backup"]).map(drop)
+        kbo.configured(file.clone()).expect(0, &["backup", "--cold"]).map(drop)
     })();
     for id in 1..=3 {
         let volumes = ["config", "data"].map(|dataset| format!("{name}-{id}-{dataset}-1"));

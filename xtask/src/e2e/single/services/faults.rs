@@ -19,7 +19,7 @@ const STARTED: Fault = ("somebody starts a node", |site, _| {
 });
 const REEXECUTED: Fault = ("systemd restarts", |site, _| on_a_node(site, "systemctl daemon-reexec"));
 
-const BACKUP: &[&str] = &["backup"];
+const BACKUP: &[&str] = &["backup", "--cold"];
 const RESTORE: &[&str] = &["restore", "seed", "--yes"];
 
 /// The command, the line of its log that marks the phase, the fault, and the exit codes that are right. -1 stands for a signal.

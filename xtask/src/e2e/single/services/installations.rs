@@ -131,7 +131,7 @@ fn confluent(scene: &Scene) -> Result<()> {
     };
     amend("[Service]\nExecStop=/usr/bin/pkill java\n")?;
     site.kbo
-        .expect(3, &["backup"])?
+        .expect(3, &["backup", "--cold"])?
         .says("would also stop the other Kafka")?;
     amend("[Unit]\nRequires=confluent-kcontroller.service\n")?;
     let rolling = site.kbo.expect(3, &["restart", "--rolling", "--force"])?;

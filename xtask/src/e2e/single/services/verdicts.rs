@@ -28,7 +28,8 @@ fn refusals(site: &Site) -> Result<()> {
     let first = invocation()?;
     machine.sh(&format!("mv {UNIT_FILE} /lib/systemd/system; systemctl mask kafka"))?;
     for command in ["backup", "restart", "check"] {
-        kbo.expect(3, &[command])?.says("kafka.service is masked")?;
+        let cold = kbo.with("KBO_BACKUP_MODE", "cold");
+        cold.expect(3, &[command])?.says("kafka.service is masked")?;
     }
     kbo.expect(0, &["backup", "--instant"])?.says("the backup lacks it")?;
     machine.sh("systemctl unmask kafka; systemctl reenable kafka")?;
@@ -36,9 +37,11 @@ fn refusals(site: &Site) -> Result<()> {
     let connect = "[Unit]\nRequires=kafka.service\n[Service]\nExecStart=/bin/sleep 1000\n";
     machine.write("/etc/systemd/system/connect.service", connect)?;
     machine.sh("systemctl start connect")?;
-    kbo.expect(3, &["backup"])?.says("systemctl stop connect.service")?;
+    kbo.expect(3, &["backup", "--cold"])?
+        .says("systemctl stop connect.service")?;
     machine.sh("systemctl stop connect; systemctl freeze kafka")?;
-    kbo.expect(3, &["backup"])?.says("systemctl thaw kafka.service")?;
+    kbo.expect(3, &["backup", "--cold"])?
+        .says("systemctl thaw kafka.service")?;
     machine.sh("systemctl thaw kafka")?;
 
     amend(site, &format!("ExecStartPre=/bin/sh -c 'rm -rf {}/*'", super::DATA))?;
@@ -63,7 +66,7 @@ fn doubted(site: &Site) -> Result<()> {
     let script = format!("find \"$(dirname {})\" -mindepth 1 -type f -delete\n", super::DATA);
     site.machines[0].write("/opt/clean.sh", &script)?;
     amend(site, "ExecStartPre=+/bin/sh /opt/clean.sh")?;
-    site.kbo.expect(0, &["backup"])?.says("in doubt")?;
+    site.kbo.expect(0, &["backup", "--name", "doubted"])?.says("in doubt")?;
     let ran = site.kbo.expect(4, &["restart"])?.says("wiped")?;
     amend(site, "")?;
     for words in ran.ways_back() {
@@ -81,7 +84,7 @@ fn killed(site: &Site) -> Result<()> {
         "ExecStart=\nExecStart=/bin/sh /opt/stubborn.sh\nTimeoutStopSec=10",
     )?;
     site.kbo.expect(0, &["restart"])?;
-    let ran = site.kbo.expect(1, &["backup"])?;
+    let ran = site.kbo.expect(1, &["backup", "--cold"])?;
     ran.says("systemd ended its service with SIGKILL")?
         .says("TimeoutStopSec=")?;
     site.kbo.expect(0, &["stop"])?.says("with SIGKILL")?;
@@ -109,7 +112,7 @@ fn behind_scripts(site: &Site) -> Result<()> {
     machine.await_that("! pgrep java")?;
     kbo.run(&["status"])?.says("stopped")?;
     kbo.expect(0, &["start"])?;
-    kbo.expect(0, &["backup"])?;
+    kbo.expect(0, &["backup", "--cold"])?;
     amend(site, "")?;
     kbo.expect(0, &["restart"]).map(drop)
 }
@@ -119,12 +122,12 @@ fn started_in_the_window(site: &Site) -> Result<()> {
     let machine = &site.machines[0];
     amend(site, "SuccessExitStatus=143")?;
     machine.sh("systemctl disable kafka")?;
-    site.kbo.expect(0, &["backup"])?;
+    site.kbo.expect(0, &["backup", "--cold"])?;
     for (meddling, stays_down) in [
         ("systemctl start kafka", false),
         ("systemctl start kafka; systemctl stop kafka", true),
     ] {
-        let mut run = site.kbo.spawn(&["backup"])?;
+        let mut run = site.kbo.spawn(&["backup", "--cold"])?;
         ensure!(run.says("phase phase=snapshotting")?, "the backup has stopped nothing");
         run.signal("-STOP")?;
         machine.sh(meddling)?;
@@ -151,7 +154,7 @@ fn failing_start(site: &Site) -> Result<()> {
     ran.says("its service has exited")?.says("num.io.threads")?;
     // systemd goes on restarting it, so it counts as up.
     site.kbo.expect(1, &["start"])?.says("num.io.threads")?;
-    site.kbo.expect(3, &["backup"])?;
+    site.kbo.expect(3, &["backup", "--cold"])?;
     site.kbo.expect(0, &["stop"])?;
     // Kafka does not run at all now, so the journal still ends with that reason.
     amend(site, "EnvironmentFile=/nowhere")?;
