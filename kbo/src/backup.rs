@@ -34,6 +34,8 @@ pub struct Backup {
     pub stored_bytes: u64,
     /// Newer backups that `latest` skipped.
     pub passed_over: Vec<PassedOver>,
+    /// Whether it was chosen as `latest` or `latest~N`, and so without a look at what it holds.
+    pub(crate) is_latest: bool,
 }
 
 impl Backup {
@@ -125,6 +127,7 @@ impl Cluster {
         listed.retain(|backup| backup.id.time() <= time || backup.manifest.is_err() && backup.health.is_uncertain());
         let found = chosen(&listed, &Selector::Latest(0), &identity, wanted);
         let mut backup = found.map_err(|error| error.of(format!("at {time}")))?;
+        backup.is_latest = false;
         let manifest = self
             .own(&listed)
             .flat_map(|one| &one.manifest)
@@ -162,6 +165,7 @@ fn chosen(listed: &[Listed], selector: &Selector, identity: &Identity, wanted: W
         about: about(manifest) + &name.unwrap_or_default() + &damage.unwrap_or_default(),
         stored_bytes: manifest.stored_bytes(),
         passed_over: selected.passed_over,
+        is_latest: matches!(selector, Selector::Latest(_)),
     })
 }
 
@@ -327,7 +331,8 @@ impl Restore {
         self
     }
 
-    /// Whether the offsets that groups had committed in [`Self::topics`] are restored with them.
+    /// Whether groups get the backup's offsets in [`Self::topics`] even where their own are still valid. Those of a topic that was deleted
+    /// get them in any case.
     #[must_use]
     pub fn groups(mut self, are_restored: bool) -> Self {
         self.groups = are_restored;

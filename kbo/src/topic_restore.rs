@@ -46,6 +46,8 @@ impl Cluster {
             let refusal = request.refusal(self, &rewound.compacted);
             rewound.findings = vec![self.unless_interrupted(refusal).await??];
         }
+        let emptied = self.emptied(&backup, &then, &topics);
+        rewound.findings.extend(self.unless_interrupted(emptied).await??);
         // Preflight reports the nodes that do not answer.
         let (today, _) = self.unless_interrupted(self.live_picture()).await??;
 

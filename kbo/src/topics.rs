@@ -1,5 +1,6 @@
 //! Looks into backups: the topics and groups that they hold, and their records.
 
+mod emptied;
 mod recording;
 
 use std::collections::BTreeMap;

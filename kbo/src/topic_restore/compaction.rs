@@ -2,7 +2,6 @@
 
 use kbo_archive::topics::{find_decided, look, rewind};
 use kbo_core::ids::BackupId;
-use kbo_core::inventory::Dataset;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::preflight::{Finding, refuses};
 use kbo_core::text::some_of;
@@ -60,15 +59,11 @@ impl Request<'_> {
 
     /// What compaction has removed stays removed, so a bisection finds it among thousands.
     async fn newest_fit(&self, cluster: &Cluster) -> Result<Option<(BackupId, Picture)>, Error> {
-        let mut backups = cluster.catalog().list().await?.backups;
-        backups.retain(|one| {
-            let is_ours = !one.other_cluster_id && one.cluster == Some(cluster.name().to_string());
-            is_ours && one.good && one.id < *self.backup && one.kind.datasets().contains(&Dataset::Data)
-        });
+        let mut backups = cluster.backups_before(self.backup).await?;
         let mut newest = None;
         while !backups.is_empty() {
             let middle = backups.len() / 2;
-            let id = backups.remove(middle).id;
+            let id = backups.remove(middle);
             match self.trial(cluster, &id).await {
                 Ok(Trial::Compacted) => backups.truncate(middle),
                 Ok(Trial::TooOld) => backups = backups.split_off(middle),
