@@ -44,6 +44,26 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// The hold for a topic that a replay creates with its `own` settings, which make the `effective` ones; `None` if it needs none. The
+    /// records are from a backup that was `taken` then, and begin at `oldest`, in milliseconds since 1970.
+    pub fn of_replay(
+        topic: &str,
+        own: &BTreeMap<String, String>,
+        effective: &BTreeMap<String, String>,
+        taken: Timestamp,
+        now: Timestamp,
+        oldest: i64,
+        bytes: u64,
+    ) -> Option<Hold> {
+        let aging = Aging {
+            taken,
+            now,
+            defaults: Defaults::of([effective]),
+            earlier: &[],
+        };
+        aging.hold_for_a_period(topic, &ExpectedTopic::new(own, Some((oldest, oldest)), bytes))
+    }
+
     /// A warning if some of the holds are past their end date.
     pub fn overdue(holds: &[Hold], now: Timestamp) -> Option<String> {
         let overdue = || holds.iter().filter(|hold| hold.until <= now);
@@ -282,6 +302,17 @@ impl Aging<'_> {
             until: self.now.saturating_add(lasts).unwrap_or(Timestamp::MAX),
             bytes: topic.bytes,
         })
+    }
+
+    /// The same, but all records get a whole period, as if they had just been written. This is for records that are not in the segments in
+    /// which they were: those of a replay, and those before a cut. Newer records in their segment may have kept them.
+    pub(crate) fn hold_for_a_period(&self, name: &str, topic: &ExpectedTopic) -> Option<Hold> {
+        let hold = self.hold(name, topic)?;
+        let oldest = topic
+            .times
+            .and_then(|(oldest, _)| Timestamp::from_millisecond(oldest).ok());
+        let taken = oldest.map_or(self.taken, |oldest| oldest.min(self.taken));
+        Self { taken, ..*self }.hold(name, topic).or(Some(hold))
     }
 
     /// When a topic loses its records without a hold.

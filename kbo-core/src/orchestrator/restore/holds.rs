@@ -37,6 +37,16 @@ impl Orchestrator {
         Ok(restores)
     }
 
+    /// Records a hold that is about to be made outside a run, so that it can be released.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read or written.
+    pub async fn remember_hold(&self, hold: &Hold) -> Result<(), StoreError> {
+        let mut restores = self.control.restores(&self.name).await?;
+        restores.remember(std::slice::from_ref(hold));
+        self.control.note_restores(&self.name, &restores).await
+    }
+
     /// Gives topics their original retention again. The caller must hold the lock. Returns the topics for which this failed, each with the
     /// reason.
     pub async fn release(&self, holds: &[Hold]) -> BTreeMap<String, String> {
@@ -200,9 +210,12 @@ impl Restore<'_> {
         };
         let oldest = topic.oldest.unwrap_or(taken.as_millisecond());
         let bytes = topic.partitions.iter().map(|(_, partition)| partition.bytes).sum();
-        aging.hold(
-            name,
-            &ExpectedTopic::new(&topic.shape.config, Some((oldest, oldest)), bytes),
-        )
+        let expected = ExpectedTopic::new(&topic.shape.config, Some((oldest, oldest)), bytes);
+        let mut cuts = topic.partitions.iter().filter_map(|(_, partition)| partition.cut);
+        if cuts.any(|cut| !cut.is_empty()) {
+            aging.hold_for_a_period(name, &expected)
+        } else {
+            aging.hold(name, &expected)
+        }
     }
 }

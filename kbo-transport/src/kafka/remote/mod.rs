@@ -181,6 +181,21 @@ impl Remote {
         })
     }
 
+    /// The offsets that a group has committed in a topic, by partition.
+    ///
+    /// # Errors
+    /// Fails if Kafka refuses or does not answer.
+    pub fn committed(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, i64>, NodeError> {
+        let all = self.patiently(&format!("read the offsets of group {group}"), || {
+            let coordinator = self.ask(&self.brokers, |broker| broker.coordinator(group))?;
+            self.ask(&[coordinator], |broker| broker.committed(group, None))
+        })?;
+        let of_topic = all.into_iter().filter(|(name, _)| name.topic == topic);
+        Ok(of_topic
+            .map(|(name, position)| (name.number, position.offset))
+            .collect())
+    }
+
     /// A topic that has to exist. Brokers learn of a new one with a delay.
     fn known(&self, name: &str) -> Result<LiveTopic, ClientError> {
         let topic = self.describe(name)?;
