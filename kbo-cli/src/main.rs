@@ -87,6 +87,9 @@ fn main() -> ExitCode {
             .hint("a kbo.toml has `context` under [kubernetes]");
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
+    if let Err(refused) = cli.command.check_times() {
+        return ExitCode::from(Answer::from(refused).print(cli.global.json));
+    }
     if !kbo::system::IS_LINUX {
         kbo::system::allow_many_files();
     }

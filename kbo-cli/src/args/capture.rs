@@ -21,7 +21,7 @@ pub(crate) struct CaptureArgs {
     /// A topic, or a regular expression for whole names; repeat it for more [default: all]
     #[arg(long, value_name = "PATTERN")]
     pub(crate) topic: Vec<String>,
-    /// Begin at this time, except in compacted topics: 2026-11-22T03:00:00Z, 2h, yesterday
+    /// Begin at this time, except in compacted topics: 2026-11-22T03:00:00Z, 2h, "1 day ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,
     /// Take only the last N offsets of each partition, except in compacted topics

@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
         restore = restore.topics(&args.topic).groups(args.groups);
     }
     if let Some(until) = &args.until {
-        restore = restore.until(until.told());
+        restore = restore.until(until.until());
     }
     if args.dry_run {
         let plan = plan_before_hooks(&context.cluster, &restore).await?;
@@ -74,7 +74,7 @@ pub(super) async fn run(context: &Context, args: &RestoreArgs) -> Ended {
 pub(super) async fn chosen(context: &Context, args: &RestoreArgs, wanted: Wanted<'_>) -> Result<Backup, Error> {
     let (cluster, text) = (&context.cluster, args.backup.as_deref().unwrap_or_default());
     match args.at {
-        Some(time) => cluster.find_at(time.told("--at"), wanted).await,
+        Some(time) => cluster.find_at(time.at, wanted).await,
         None => cluster.find(text, wanted).await,
     }
 }

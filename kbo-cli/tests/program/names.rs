@@ -30,7 +30,8 @@ fn isolated(scene: &Scene, arguments: &[&str]) -> Command {
     configure(scene, "host = \"127.0.0.1\"\nport = 1", "transport = \"docker\"");
     let engine = format!("unix://{}/no.sock", scene.temp.path().display());
     let mut command = scene.command(arguments);
-    command.env("KBO_DOCKER_HOST", engine).current_dir(&scene.temp);
+    command.env("KBO_DOCKER_HOST", engine).env("TZ", "UTC0");
+    command.current_dir(&scene.temp);
     command
 }
 
@@ -209,6 +210,43 @@ async fn a_time_means_the_newest_good_backup_at_or_before_it() {
     says(&scene, "restore latest --until 1h", 2, "--topic");
     fs::write(scene.backup().join("manifest.json"), "{").unwrap();
     chooses("2026-11-23", OLD);
+}
+
+#[test]
+fn outside_utc_a_time_without_a_zone_is_refused_with_both_readings() {
+    let scene = Scene::of("v2");
+    let verdict = |zone: &str, command: &str, time: &str| {
+        let arguments = Vec::from_iter(command.split(' ').chain([time, "--json"]));
+        let output = isolated(&scene, &arguments).env("TZ", zone).output().unwrap();
+        let document: Value = serde_json::from_slice(&output.stdout).unwrap();
+        (output.status.code().unwrap(), document["data"].to_string())
+    };
+    for command in [
+        "restore --yes --at",
+        "restore latest --yes --topic orders --until",
+        "cat latest orders --since",
+        "cat latest orders --until",
+        "replay latest --topic orders --since",
+        "replay latest --topic orders --until",
+        "capture --bootstrap 127.0.0.1:1 seed.tar --since",
+    ] {
+        for (time, clock) in [
+            ("2026-11-23 14:30", "2026-11-23T14:30:00"),
+            ("2026-11-23", "2026-11-23T00:00:00"),
+            ("yesterday", "T00:00:00"),
+            ("0:00", "T00:00:00"),
+        ] {
+            let (code, said) = verdict("EST5", command, time);
+            let has_both = said.contains(&format!("{clock}Z")) && said.contains(&format!("{clock}-05:00"));
+            assert!(code == 2 && has_both, "{command} {time}: {code} {said}");
+        }
+    }
+    let cat = |zone, time| verdict(zone, "cat latest orders --max 1 --since", time).0;
+    assert_eq!(cat("Nowhere/Town", "2026-11-23"), 2);
+    assert_eq!(cat("UTC0", "2026-11-23"), 0);
+    for time in ["2026-11-23T14:30:00-05:00", "2026-11-23T14:30:00Z", "1h"] {
+        assert_eq!(cat("EST5", time), 0, "{time}");
+    }
 }
 
 #[test]
