@@ -7,7 +7,7 @@ use kbo::text::{agreeing, counted, one_line, some_of};
 use serde_json::json;
 
 use super::source::{Reading, Source};
-use super::{Context, Ended, Outcome, show};
+use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::VerifyArgs;
 use crate::output;
@@ -33,13 +33,15 @@ pub(super) async fn run(reading: &Reading<'_>, args: &VerifyArgs) -> Ended {
     let verdict = match (report.is_ok(), newer) {
         (false, _) => format!("DAMAGED: 1 of 1 backup: {id}"),
         (true, 0) => format!(
-            "backup {id} is intact: {}, {how}",
+            "backup {id} is {}: {}, {how}",
+            sound(mode),
             counted(report.archives.len(), "archive")
         ),
         (true, _) => format!(
-            "DAMAGED: {} (see `kbo list`); backup {id} before {} is intact",
+            "DAMAGED: {} (see `kbo list`); backup {id} before {} is {}",
             counted(newer, "newer backup"),
-            agreeing(newer, "it|them")
+            agreeing(newer, "it|them"),
+            sound(mode)
         ),
     };
     let answer = Answer::new(outcome(report.is_ok() && newer == 0), &json!({ "backups": [report] }));
@@ -58,7 +60,11 @@ async fn file(reading: &Reading<'_>, seed: &Seed, mode: VerifyMode, how: &str) -
         output::error_line(&one_line(&format!("{seed}: {finding}")));
     }
     let verdict = if report.is_ok() {
-        format!("{seed} is intact: {}, {how}", counted(report.archives.len(), "archive"))
+        format!(
+            "{seed} is {}: {}, {how}",
+            sound(mode),
+            counted(report.archives.len(), "archive")
+        )
     } else {
         format!("DAMAGED: {seed}")
     };
@@ -80,14 +86,34 @@ async fn all(context: &Context, mode: VerifyMode, how: &str) -> Ended {
         (false, _) => "; THE STORE ITSELF IS DAMAGED",
         (true, false) => "; THE REPOSITORY HAS DAMAGED FILES",
     };
+    // With few backups, some parts have none.
+    let is_part = matches!(mode, VerifyMode::Bytes(part) if part != Part::WHOLE);
+    let (name, sound) = (context.cluster.name(), sound(mode));
     let verdict = match (bad.len(), &backups[..]) {
-        (0, []) => format!("there is no backup of cluster {} to verify", context.cluster.name()),
-        (0, [one]) => format!("backup {} is intact: {archives}, {how}", one.id),
-        (0, _) => format!("{count} backups are intact: {archives}, {how}"),
+        (0, []) if is_part => format!("this part has no backup of cluster {name} to verify"),
+        (0, []) if beyond.is_empty() => return Err(nothing_to_verify(context)),
+        (0, []) => format!("there is no backup of cluster {name} to verify"),
+        (0, [one]) => format!("backup {} is {sound}: {archives}, {how}", one.id),
+        (0, _) => format!("{count} backups are {sound}: {archives}, {how}"),
         (damaged, _) => format!("DAMAGED: {damaged} of {}: {}", counted(count, "backup"), some_of(&bad)),
     };
     let answer = Answer::new(outcome(bad.is_empty() && beyond.is_empty()), &all);
     Ok(answer.warnings(warnings).verdict(verdict + beyond))
+}
+
+/// What a backup is that has passed. Only one that was read is known to be intact.
+fn sound(mode: VerifyMode) -> &'static str {
+    if mode == VerifyMode::Quick {
+        "complete"
+    } else {
+        "intact"
+    }
+}
+
+pub(super) fn nothing_to_verify(context: &Context) -> Error {
+    let text = format!("there is no backup of cluster {} to verify", context.cluster.name());
+    Error::new(Outcome::Usage, text)
+        .hint("`kbo backup` takes one; if there are backups, check that their disk is mounted")
 }
 
 pub(super) fn outcome(is_intact: bool) -> Outcome {

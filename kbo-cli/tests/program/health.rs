@@ -267,3 +267,15 @@ fn a_look_into_a_backup_records_the_damage_that_it_meets() {
         assert_eq!(states(&scene)[0], "damaged", "{command:?}");
     }
 }
+
+#[test]
+fn a_verification_calls_nothing_intact_that_it_has_not_read() {
+    let scene = Scene::new();
+    for command in [&["verify", "--quick"][..], &["verify", "--all", "--quick"]] {
+        let (code, verdict) = scene.verdict(command);
+        assert!(code == 0 && !verdict.contains("intact"), "{verdict}");
+    }
+    fs::remove_dir_all(scene.backup()).unwrap();
+    let (code, verdict) = scene.verdict(&["verify", "--all"]);
+    assert!(code == 2 && verdict.contains("no backup"), "{code} {verdict}");
+}
