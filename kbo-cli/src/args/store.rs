@@ -101,7 +101,7 @@ pub(crate) struct ImportArgs {
     /// Where to put it [default: where new backups go]
     #[arg(long, value_enum, value_name = "STORE")]
     pub(crate) to: Option<CopyTo>,
-    /// Pin the backup so that it does not expire
+    /// Pin the backup so that it does not expire [default: only if it would expire within a day]
     #[arg(long)]
     pub(crate) pin: bool,
     /// Why the backup is pinned

@@ -3,7 +3,6 @@
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use jiff::Timestamp;
 use kbo::backups::Endpoint;
 use kbo::text::{counted, human};
 use kbo::types::{Belonging, Listed, Manifest};
@@ -40,26 +39,22 @@ pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {
     let manifest = context.catalog().import(from, to, pin.as_ref()).await?;
     let listed = cluster.overview().await?;
     let belonging = cluster.identity(&listed).await?.of(&manifest);
-    let name = listed
-        .iter()
-        .filter(|backup| backup.id == manifest.id)
-        .find_map(Listed::name);
+    let id = &manifest.id;
+    let copies = || listed.iter().filter(|backup| backup.id == *id);
+    let (name, is_pinned) = (copies().find_map(Listed::name), copies().any(|backup| backup.pinned));
     let what = match &belonging {
         Belonging::Own => "imported".to_owned(),
         Belonging::OtherId(id) => format!("of another cluster id ({id}) imported"),
         Belonging::OtherName(name) => format!("of the cluster {name}, not of {} imported", cluster.name()),
     };
-    let days = Timestamp::now().duration_since(manifest.created).as_secs() / (24 * 3600);
-    let (retention, is_instant) = (context.config().retention, !manifest.consistency.is_cold());
-    let is_old = days >= i64::from(retention.of_mode(manifest.kind, is_instant).days);
-    let (id, mut remark) = (&manifest.id, String::new());
-    if let Some(name) = name {
-        remark = format!("; the name {name} now means this backup");
-    } else if is_old && belonging == Belonging::Own && !args.pin {
-        let age = counted(days, "day");
-        remark = format!("; it is {age} old, and the next rotation may delete it; to keep it, run `kbo pin {id}`");
-    }
-    Ok(answer(&manifest, &args.file, args.pin || name.is_some(), &what, &remark)?.named(name))
+    let remark = match name {
+        Some(name) => format!("; the name {name} now means this backup"),
+        None if is_pinned && !args.pin => {
+            format!("; it is pinned, because it would expire at its age; `kbo unpin {id}` lets it expire")
+        }
+        None => String::new(),
+    };
+    Ok(answer(&manifest, &args.file, is_pinned, &what, &remark)?.named(name))
 }
 
 fn answer(manifest: &Manifest, path: &Path, pinned: bool, what: &str, remark: &str) -> Ended {

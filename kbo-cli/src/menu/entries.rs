@@ -166,7 +166,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[file("New cluster id, as `kbo check` reports it", "")], Consent::Question),
     entry(Group::Backup, "Export", "write a backup to a single file", &["export"], &[ANY, file("File to write", "{backup}.tar")], Consent::Free),
     entry(Group::Backup, "Import", "add an exported backup to the store", &["import"],
-        &[file("File to read", ""), Ask::Choice("Pin it?", &[("No, let it expire", &[]), ("Yes", &["--pin"])])], Consent::Free),
+        &[file("File to read", ""), Ask::Choice("Pin it?", &[("Only if it would expire at once", &[]), ("Yes", &["--pin"])])], Consent::Free),
     entry(Group::Backup, "Copy to the repository", "every backup of the store that is not there yet", &["copy", "--all", "--to", "repository"], &[], Consent::Question),
     entry(Group::Backup, "Copy to the second repository", "every backup that is not there yet", &["copy", "--all"], &[], Consent::Question),
     entry(Group::Backup, "Check the repository", "everything that the backups need is there", &["repository", "check"], &[], Consent::Free),
@@ -208,7 +208,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[option("File to write (empty for a summary here)", "--html", "kbo-report.html", true)], Consent::Free),
     entry(Group::Cluster, "Recover", "clean up after an interrupted run", &["recover"], &[], Consent::Question),
     entry(Group::Cluster, "Go back", "to the data that the last restore replaced, if still kept", &["previous", "restore"], &[], Consent::AsksItself),
-    entry(Group::Cluster, "Release", "end the holds of restores on the retention of topics", &["release"], &[], Consent::Plan),
+    entry(Group::Cluster, "Release", "end the retention holds that are past their end date", &["release"], &[], Consent::Plan),
     entry(Group::Cluster, "Discard", "delete the data that a restore replaced", &["previous", "discard"], &[], Consent::AsksItself),
 
     entry(Group::SetUp, "Write kbo.toml", "from what runs on the nodes", &["init"], &[], Consent::Free),

@@ -234,6 +234,20 @@ fn an_exported_backup_comes_back_into_an_empty_store_and_is_whole() {
     assert_eq!(scene.json(&["import", "/nowhere/x.tar"]).0, 2);
 }
 
+#[test]
+fn an_import_is_pinned_only_if_the_next_backup_would_delete_it() {
+    for (days, is_pinned) in [(40, true), (29, true), (3, false)] {
+        let (from, to, id) = (Scene::new(), Scene::new(), days_ago(days));
+        older(&from, &id);
+        let file = from.temp.path().join("old.tar").display().to_string();
+        assert_eq!(from.json(&["export", &id, &file]).0, 0);
+        fs::remove_dir_all(to.store()).unwrap();
+        let (_, imported) = to.json(&["import", &file]);
+        assert_eq!(imported["data"]["pinned"], is_pinned, "{imported}");
+        assert_eq!(to.json(&["list"]).1["data"][0]["pinned"], is_pinned);
+    }
+}
+
 /// Copies the golden backup with a changed manifest and matching checksums.
 fn forged(scene: &Scene, kind: &str, id: &str, change: impl FnOnce(&mut Value)) -> PathBuf {
     let folder = scene

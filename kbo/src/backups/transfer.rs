@@ -5,18 +5,22 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use jiff::SignedDuration;
 use kbo_archive::store::{Transfer, export, export_to_file};
 use kbo_core::cancel::Urgency;
-use kbo_core::health::Verdict;
+use kbo_core::health::{Health, Verdict};
+use kbo_core::ids::BackupId;
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::note;
-use kbo_core::ports::store::{Pin, StoreError};
+use kbo_core::ports::clock::now;
+use kbo_core::ports::store::{Listed, Pin, Place, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::ports::whole::MANIFEST;
+use kbo_core::retention::{Candidate, Policies, decide};
 
 use super::{BackupEvent, Backups};
 use crate::error::OrUsage;
-use crate::{Backup, CopyProgress, Error, Which};
+use crate::{Backup, CopyProgress, Error, Which, new_pin};
 
 /// Where an export goes, or where an import comes from.
 #[non_exhaustive]
@@ -72,7 +76,7 @@ impl Backups {
     }
 
     /// Imports a backup `to` a store, by default to the one for new backups. With a `pin` it is pinned from the moment at which
-    /// it is visible.
+    /// it is visible. So is one that the rules of retention would delete within a day, since a backup keeps its age.
     ///
     /// # Errors
     /// Fails if that store has a backup with this id, or if the export is not intact. Nothing is left in the store then.
@@ -86,10 +90,12 @@ impl Backups {
         let repository = cluster.config().storage.repository.as_ref();
         let to = to.unwrap_or(repository.map_or(Which::Store, |_| Which::Repository));
         // Without a recorded cluster id, the newest backup determines it. An imported backup must not do that.
-        if let Some(id) = cluster.identity(&cluster.overview().await?).await?.id
+        let listed = cluster.overview().await?;
+        let identity = cluster.identity(&listed).await?;
+        if let Some(id) = &identity.id
             && store.control().adopted_id(cluster.name()).await?.is_none()
         {
-            store.control().adopt(cluster.name(), &id).await?;
+            store.control().adopt(cluster.name(), id).await?;
         }
         let (_task, from) = match from {
             Endpoint::Stream(from) => (self.task("importing -", 0), from),
@@ -100,7 +106,10 @@ impl Backups {
                 (task, Box::new(file) as _)
             }
         };
-        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress());
+        let own = Vec::from_iter(listed.iter().filter(|one| identity.owns(one)).map(Candidate::of));
+        let (policies, rescue) = (cluster.config().retention, new_pin("imported")?);
+        let how = Transfer::new(cluster.cancel().clone(), self.archive_progress())
+            .pinning(move |manifest| expires_soon(manifest, to, &own, &policies).then(|| rescue.clone()));
         let imported = match to {
             Which::Store => self.unless_hurried(store.import(from, pin, &how)).await,
             Which::Repository => self.unless_hurried(self.repository()?.import(from, pin, &how)).await,
@@ -127,4 +136,39 @@ impl Backups {
             () = cancel.reached(Urgency::Hurry) => Err(interrupted()),
         }
     }
+}
+
+/// Whether an imported backup would go in the rotation after a new backup like it, beside the cluster's `others`. One of another cluster id
+/// counts too, because its restore makes it one of them.
+fn expires_soon(manifest: &Manifest, to: Which, others: &[Candidate], policies: &Policies) -> bool {
+    let imported = Candidate::of(&Listed {
+        id: manifest.id.clone(),
+        kind: manifest.kind,
+        pinned: false,
+        pin: None,
+        manifest: Ok(manifest.clone()),
+        missing: None,
+        place: match to {
+            Which::Store => Place::Store,
+            Which::Repository => Place::Repository { added: None },
+        },
+        health: Health::default(),
+        worse_copy: None,
+    });
+    // The next backup may be tonight's. But if backups stay for only a day, a new one is not to be pinned for that.
+    let now = now();
+    let lead = now
+        .duration_since(manifest.created)
+        .clamp(SignedDuration::ZERO, SignedDuration::from_hours(24));
+    let then = now.checked_add(lead).unwrap_or(now);
+    let next = Candidate {
+        id: BackupId::at(then),
+        created: Some(then),
+        ..imported.clone()
+    };
+    let others = others.iter().filter(|other| other.id != manifest.id).cloned();
+    let all = Vec::from_iter([imported, next].into_iter().chain(others));
+    decide(then, policies, &all)
+        .first()
+        .is_some_and(|decision| !decision.keep)
 }

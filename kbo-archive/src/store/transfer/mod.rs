@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use kbo_core::cancel::Cancel;
 use kbo_core::ids::BackupName;
-use kbo_core::manifest::ArchiveRecord;
-use kbo_core::ports::store::StoreError;
+use kbo_core::manifest::{ArchiveRecord, Manifest};
+use kbo_core::ports::store::{Pin, StoreError};
 use kbo_core::ports::stream::StreamError;
 
 use crate::format::encoder::Options;
@@ -33,6 +33,9 @@ pub use unpack::{Receiver, unpack};
 /// Called with an archive and the number of its bytes transferred so far.
 type OnProgress = Arc<dyn Fn(&ArchiveRecord, u64) + Send + Sync>;
 
+/// Chooses the pin of an imported backup by its manifest.
+type ChoosePin = Arc<dyn Fn(&Manifest) -> Option<Pin> + Send + Sync>;
+
 /// Cancellation, progress and form of a transfer.
 #[derive(Clone)]
 pub struct Transfer {
@@ -41,6 +44,7 @@ pub struct Transfer {
     /// Compression of archives that come from a repository.
     compression: Option<Options>,
     name: Option<BackupName>,
+    choose_pin: Option<ChoosePin>,
 }
 
 impl Default for Transfer {
@@ -57,6 +61,7 @@ impl Transfer {
             told,
             compression: None,
             name: None,
+            choose_pin: None,
         }
     }
 
@@ -73,6 +78,15 @@ impl Transfer {
     #[must_use]
     pub fn named(self, name: Option<BackupName>) -> Self {
         Self { name, ..self }
+    }
+
+    /// Lets an import that has no pin get one before the backup is visible, and so before any rotation.
+    #[must_use]
+    pub fn pinning(self, choose: impl Fn(&Manifest) -> Option<Pin> + Send + Sync + 'static) -> Self {
+        Self {
+            choose_pin: Some(Arc::new(choose)),
+            ..self
+        }
     }
 
     /// The same transfer, without reports of its progress.

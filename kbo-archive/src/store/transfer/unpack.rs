@@ -81,6 +81,9 @@ pub fn unpack(
             why: document::other_format(manifest.format),
         });
     }
+    if let (Some(pin @ None), Some(choose)) = (receiver.pin(), &transfer.choose_pin) {
+        *pin = choose(&manifest);
+    }
     receiver.begin(&manifest)?;
     tar.rest(&manifest, &text, |tar, record| tar.archive(record, receiver))?;
     Ok((manifest, text))
