@@ -54,6 +54,16 @@ const CONFIG_INI: &str = "[ssh]\nSSH_USER=ops\nSSH_KEY_PUB=/k.pub\n[storage]\nST
                           [nodes]\nkafka-controller-1=10.0.0.1\nkafka-broker-1=10.0.0.2\n";
 
 #[test]
+fn an_imported_file_opens_no_port_for_jmx() {
+    let scene = Scene::new();
+    let file = scene.temp.path().join("config.ini").display().to_string();
+    let text = CONFIG_INI.replace("NODE_DATA", "IMAGE=apache/kafka:4.1.1\nNODE_CONFIG=/c\nNODE_DATA");
+    fs::write(&file, text).unwrap();
+    let toml = String::from_utf8(scene.kbo(&["import-config", &file, "--name", "dev"]).stdout).unwrap();
+    assert!(toml.contains("restart = ") && !toml.contains("jmx"), "{toml}");
+}
+
+#[test]
 fn an_imported_file_is_one_that_kbo_loads() {
     let scene = Scene::new();
     let path = |name: &str| scene.temp.path().join(name).display().to_string();

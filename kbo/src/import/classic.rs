@@ -345,12 +345,12 @@ pub(super) fn images(ledger: &mut Ledger, parts: &mut Parts) {
     }
 }
 
-/// Settings of the containers that are built into the Bash tool instead of being configured.
+/// Settings of the containers that are built into the Bash tool instead of being configured. Its port for JMX is not among them: it
+/// has no password, and whoever reaches it controls the JVM.
 fn container(parts: &mut Parts, image: &str) {
     let own = [
         ("properties", quoted("kraft.properties")),
         ("restart", quoted("always")),
-        ("jmx", "9999".to_owned()),
     ];
     let mut lines = vec![line("image", quoted(image))];
     for (key, value) in own {
