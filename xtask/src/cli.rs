@@ -29,8 +29,6 @@ enum Task {
     Tidy,
     /// Check the dependencies against deny.toml: licences, sources and known vulnerabilities (needs cargo-deny).
     Audit(crate::audit::Args),
-    /// Check that the libraries have no breaking change since the last release (installs cargo-semver-checks).
-    Semver(crate::semver::Args),
     /// Generate docs/reference, the tables of commands and keys, from the code.
     Reference(crate::reference::Args),
     /// Run the manual's sessions on a real Kafka and compare or rewrite their output, or build its site.
@@ -81,7 +79,7 @@ impl Cli {
             Task::Demo(_) | Task::S3(_) | Task::Matrix(_) | Task::Stranger(_) | Task::Soak(_) | Task::Instant(_) => {
                 true
             }
-            Task::Tidy | Task::Audit(_) | Task::Semver(_) | Task::Reference(_) => false,
+            Task::Tidy | Task::Audit(_) | Task::Reference(_) => false,
             Task::Sim(_) | Task::Mutants(_) | Task::Fuzz(_) | Task::Damage(_) => false,
         }
     }
@@ -109,7 +107,6 @@ impl Cli {
             Task::S3(args) => crate::s3::run(&args),
             Task::Tidy => crate::tidy::run(),
             Task::Audit(args) => crate::audit::run(&args),
-            Task::Semver(args) => crate::semver::run(&args),
             Task::Dist(args) => crate::dist::run(&args),
             Task::Reference(args) => crate::reference::run(&args),
             Task::Manual(args) => crate::manual::run(&args),

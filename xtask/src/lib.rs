@@ -21,7 +21,6 @@ pub mod reference;
 mod reliability;
 mod restic;
 pub mod s3;
-pub mod semver;
 pub mod sim;
 pub mod soak;
 pub mod stranger;

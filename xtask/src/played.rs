@@ -35,8 +35,8 @@ impl Played {
     }
 }
 
-/// The commit of the last release, 0.4.
-pub(crate) const RELEASE: &str = "a34f7fa3";
+/// The commit of the last release, 0.5.
+const RELEASE: &str = "983a522a";
 
 /// Tells whether a name from [`commit`] is of sources that follow the last release.
 pub(crate) fn since_the_release() -> Result<impl Fn(&str) -> bool> {

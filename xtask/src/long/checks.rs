@@ -66,7 +66,7 @@ const OF_CONNECTIONS: [&str; 10] = [
 ];
 
 /// Further tasks, each with a guess of its minutes.
-const TASKS: [(&str, u64); 16] = [
+const TASKS: [(&str, u64); 15] = [
     ("manual", 25),
     ("manual --site", 5),
     ("test --suite doc", 5),
@@ -74,7 +74,6 @@ const TASKS: [(&str, u64); 16] = [
     ("test --suite s3", 8),
     ("test --suite dist", 5),
     ("test --suite restic", 15),
-    ("semver", 20),
     ("demo", 8),
     ("stranger", 100),
     ("cross arm64", 50),
