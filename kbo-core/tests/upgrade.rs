@@ -123,6 +123,13 @@ fn a_restore_of_a_pod_by_0_4_that_was_killed_at_its_start_is_undone() {
 }
 
 #[test]
+fn a_restore_of_0_5_that_was_killed_at_its_start_is_undone() {
+    let steps = undo_on(&single(), include_str!("../testdata/0.5/journal-of-a-restore.jsonl"));
+    let words = ["stop kafka", "back data of kafka", "start kafka", "kafka is ready"];
+    assert!(has_in_order(&steps, &words), "{steps:#?}");
+}
+
+#[test]
 fn the_proof_of_an_instant_backup_keeps_its_format() {
     let golden = include_str!("../testdata/instant-proof.json");
     let read: Consistency = serde_json::from_str(golden).unwrap();

@@ -5,7 +5,9 @@
 //! unfinished backup in it. `testdata/0.2/store` is of that release, with one real node: a pinned and rehearsed backup, one of
 //! the configuration, the map of a replay, and the journal of a restore that was killed. `testdata/0.3/store` has a named backup, one
 //! with a companion and a hold, one of a service, the record of holds, and the journal of a linked restore that was killed. `testdata/0.4/store`
-//! has a backup of a pod, and such a journal. `testdata/mounted/store` has the archive of a single mounted file. The stores are never replaced.
+//! has a backup of a pod, and such a journal, and `testdata/0.5/store` a named cold backup and such a journal. `testdata/0.5/seeds` has that
+//! backup's export, a whole and a partial capture of its Kafka, and a saved branch. `testdata/mounted/store` has the archive of a single mounted
+//! file. The stores are never replaced.
 
 use std::fs;
 use std::path::{Path, PathBuf};

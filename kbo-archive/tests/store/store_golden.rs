@@ -152,6 +152,14 @@ async fn the_store_of_0_4_is_restored_with_its_pod() {
 }
 
 #[tokio::test]
+async fn the_store_of_0_5_is_restored_with_its_name() {
+    let (_temp, store) = copy("0.5");
+    let listed = is_restored(&store).await;
+    assert_eq!(listed[0].pin.as_ref().unwrap().name, Some("seeded".parse().unwrap()));
+    assert_eq!(open_entries(&store).await, 8);
+}
+
+#[tokio::test]
 async fn a_store_with_a_single_mounted_file_is_restored() {
     let (_temp, store) = copy("mounted");
     let listed = is_restored(&store).await;

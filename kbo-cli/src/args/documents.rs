@@ -140,7 +140,8 @@ fn every_call_of_a_release_is_still_taken() {
     for calls in [
         concat!(
             include_str!("../../testdata/0.3/commands.txt"),
-            include_str!("../../testdata/0.4/new-commands.txt")
+            include_str!("../../testdata/0.4/new-commands.txt"),
+            include_str!("../../testdata/0.5/new-commands.txt")
         ),
         include_str!("../../testdata/0.2/commands.txt"),
     ] {

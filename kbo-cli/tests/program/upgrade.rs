@@ -101,6 +101,11 @@ fn the_store_of_0_4_gives_the_answers_that_it_gave() {
     give_the_answers_of("0.4");
 }
 
+#[test]
+fn store_repository_and_seed_files_of_0_5_give_the_answers_that_it_gave() {
+    give_the_answers_of("0.5");
+}
+
 /// The commands that need a cluster are in the suite `single`.
 fn give_the_answers_of(release: &str) {
     let Some(sshd) = Sshd::start("") else { return };
@@ -108,8 +113,13 @@ fn give_the_answers_of(release: &str) {
     let (home, dir) = (temp.path(), temp.path().to_str().unwrap());
     let of = |part: &str| left(&format!("../../{part}/testdata/{release}"));
     copy(&of("kbo-archive").join("store"), &home.join("cold"));
-    if of("kbo-repository").exists() {
-        copy(&of("kbo-repository"), &home.join("repository"));
+    for (golden, name) in [
+        (of("kbo-repository"), "repository"),
+        (of("kbo-archive").join("seeds"), "seeds"),
+    ] {
+        if golden.exists() {
+            copy(&golden, &home.join(name));
+        }
     }
     fs::copy(left("0.2/config.ini"), home.join("config.ini")).unwrap();
     let here = |file: PathBuf| fs::read_to_string(file).unwrap().replace("/srv/kbo", dir);
@@ -186,7 +196,7 @@ fn every_key_of_a_release_takes_what_it_took_and_no_new_one_is_required() {
             .0,
         0
     );
-    let [new, released @ ..] = [folder, &left("0.2"), &left("0.3"), &left("0.4")].map(|folder| {
+    let [new, released @ ..] = [folder, &left("0.2"), &left("0.3"), &left("0.4"), &left("0.5")].map(|folder| {
         let schema: Value = serde_json::from_slice(&fs::read(folder.join("kbo.schema.json")).unwrap()).unwrap();
         let mut keys = Keys::default();
         keys.add("", &schema, &schema);

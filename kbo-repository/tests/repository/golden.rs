@@ -1,6 +1,7 @@
 //! Every version reads what an earlier one has written. `testdata/v1` is the repository of kbo's first release that had one: a pinned backup of
 //! two brokers, and one of a configuration. `testdata/0.2` and `testdata/0.3` are of those releases, from a real broker; that of 0.3 has
-//! two instant backups with a companion, of which the second is incremental and has a name. They are never replaced.
+//! two instant backups with a companion, of which the second is incremental and has a name. That of 0.5 has two instant backups.
+//! They are never replaced.
 
 use std::fs;
 use std::path::Path;
@@ -63,15 +64,21 @@ async fn the_repositories_of_releases_are_listed_verified_restored_and_continued
     for (release, kinds, pinned, reason, name) in [
         ("0.2", [Cluster, Config], 0, Some("kept for later versions"), None),
         ("0.3", [Cluster, Cluster], 1, None, Some("grown")),
+        ("0.5", [Cluster, Cluster], 0, None, None),
     ] {
         let scene = Scene::of(20);
         scene.takes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release));
         let store = scene.store();
         let listed = store.list().await.unwrap();
         assert_eq!(Vec::from_iter(listed.iter().map(|backup| backup.kind)), kinds);
-        let pin = listed[pinned].pin.as_ref().unwrap();
-        assert_eq!(pin.reason.as_deref(), reason);
-        assert_eq!(pin.name.as_ref().map(ToString::to_string).as_deref(), name);
+        let pin = listed[pinned].pin.as_ref();
+        assert_eq!(pin.and_then(|pin| pin.reason.as_deref()), reason);
+        assert_eq!(
+            pin.and_then(|pin| pin.name.as_ref())
+                .map(ToString::to_string)
+                .as_deref(),
+            name
+        );
         assert!(listed[0].manifest.as_ref().unwrap().consistency.fence().is_some());
         for backup in &listed {
             let progress: VerifyProgress = Arc::new(|_, _, _| {});

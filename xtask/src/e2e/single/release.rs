@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{Case, Scene};
 use crate::answers;
 use crate::e2e::nodes::wait_until;
-use crate::e2e::{WHOLE, system};
+use crate::e2e::{WHOLE, branch, data, system};
 use crate::lab::{self, Authority, DOMAIN, Image, Key, Single, Usage, Validity, write_secret};
 
 pub(super) const CASES: &[Case] = &[
@@ -20,6 +20,7 @@ pub(super) const CASES: &[Case] = &[
         of_0_4,
     )
     .long(),
+    Case::new("the_seed_files_of_0_5_are_served_and_its_scripts_go_on_working", of_0_5).long(),
 ];
 
 /// The folder and the containers that the golden kbo.toml names.
@@ -103,6 +104,48 @@ fn of_0_4(scene: &mut Scene) -> Result<()> {
         },
     );
     compared.and(scene.node.docker(&["rmi", &tag]).map(drop))
+}
+
+/// `digest.json` is what a consumer read of the Kafka from which 0.5 took its backups, the capture and the export.
+fn of_0_5(scene: &mut Scene) -> Result<()> {
+    let root = lab::workspace()?;
+    prepare(scene, &root, "0.5")?;
+    let seeds = scene.dir.join("seeds");
+    let [from, to] =
+        [root.join("kbo-archive/testdata/0.5/seeds"), seeds.clone()].map(|path| path.display().to_string());
+    system(&["cp", "-r", &from, &to])?;
+    let digest = serde_json::from_slice(&fs::read(seeds.join("digest.json")).context("cannot read the digest")?)?;
+    // The lab has no registry for the default image.
+    scene.node.docker(&["tag", &scene.node.image, "apache/kafka:4.4.0"])?;
+    // Not below the scene's folder, which has a kbo.toml.
+    let checkout = scene.dir.with_extension("checkout");
+    fs::create_dir_all(&checkout).context("cannot create the checkout")?;
+    let kbo = scene.kbo.unconfigured(&checkout, &scene.dir.join("home"))?;
+    let mut client = scene.node.client_serving()?;
+    for file in ["capture.tar", "export.tar"] {
+        let path = format!("{to}/{file}");
+        let address = branch::start(&kbo, &[&path, "--idle=30", "--image", &scene.node.image])?;
+        data::same(&digest, &branch::at(&mut client, &address, "digest")?).context(file)?;
+        kbo.expect(0, &["branches", "remove", &address])?;
+    }
+    for backup in ["latest", "seeded"] {
+        scene.kbo.expect(0, &["restore", backup, "--yes", "--full"])?;
+        data::same(&digest, &scene.digest()?).context(backup)?;
+    }
+    let (dir, bootstrap) = (
+        scene.dir.display().to_string(),
+        format!("localhost:{}", scene.node.port),
+    );
+    let words = [
+        ("{dir}", dir.as_str()),
+        ("{bootstrap}", &bootstrap),
+        ("{container}", &scene.node.name),
+    ];
+    let file = root.join("kbo-cli/testdata/0.5/answers-with-a-cluster.jsonl");
+    answers::compare(&file, &words, |arguments| {
+        let ran = kbo.run(arguments)?;
+        Ok((ran.code(), ran.stdout))
+    })
 }
 
 /// Starts the companion of the golden kbo.toml: a container with a volume, and without a Kafka.
