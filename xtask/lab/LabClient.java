@@ -1022,6 +1022,8 @@ public final class LabClient {
                 }
                 Thread.sleep(200);
             }
+            // A plain close would wait a minute for the calls that nobody answers.
+            admin.close(Duration.ZERO);
         }
         throw new IllegalStateException("not ready in time: " + last);
     }

@@ -16,8 +16,21 @@ init_pid() { cat /proc/"$(cat "$S/pid")"/task/*/children | tr -d ' '; }
 admin() { nsenter -t "$(init_pid)" -n kubectl --kubeconfig "$S/admin.conf" --cache-dir "$S/cache" "$@"; }
 import() { nsenter -t "$(init_pid)" -m -n -p ctr -n k8s.io images import - >/dev/null; }
 key() { openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$1.key" -out "$1.crt" -x509 -days 7 -subj "${@:2}" 2>/dev/null; }
-await() { for _ in $(seq 1200); do "$@" >/dev/null 2>&1 && return; sleep 0.2; done; echo "timed out: $*" >&2; exit 1; }
-case ${1:-} in
+is_whole() { [ ! -s "$S/ended" ] && { [ -z "${node:-}" ] || kill -0 "$node" 2>/dev/null; }; }
+# While the cluster comes up, nothing is worth waiting for once one of its programs has ended.
+await() { local said end=$((SECONDS + 360))
+  until said=$("$@" 2>&1); do
+    [ "$VERB" = down ] || is_whole || exit 1
+    [ $SECONDS -lt $end ] || { printf 'timed out: %s\n%s\n' "$*" "$said" >&2; exit 1; }
+    sleep 0.2
+  done; }
+# Shows the end of the log of what has ended first, or else of all programs. The logs outlast `down` among the lab's files.
+explain() { local logs=("$S"/log/*.log) first
+  if ! is_whole; then first=$(head -n 1 "$S/ended" 2>/dev/null || echo node); logs=("$S/log/$first.log"); echo "$first has ended"; fi
+  tail --verbose -n 15 "${logs[@]}"
+  mkdir -p "$LAB_FILES/failed/kubernetes"; cp "$S"/log/*.log "$_"; echo "the whole logs are in $LAB_FILES/failed/kubernetes"; }
+VERB=${1:-}
+case $VERB in
 tools)
   MAMBA_ROOT_PREFIX=$H/mamba micromamba create -q -y -p "$H/k8s" -c conda-forge \
     kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd cni-plugins runc coredns
@@ -84,11 +97,12 @@ E
     echo $BASHPID > pid
     exec setsid unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child --mount-proc --propagation private \
       tini-static -- "$SELF" node ) > log/node.log 2>&1 < /dev/null &
+  node=$!; trap '[ $? = 0 ] || explain >&2' EXIT
   await test -e ready
   await admin get --raw /readyz
   import < pause.tar; echo 'nameserver 10.96.0.10' > resolv.conf
   printf '#!/bin/bash\nexec nsenter -t %s -n %q "$@"\n' "$(init_pid)" "$H/k8s/bin/kubectl" > bin/kubectl; chmod +x bin/kubectl
-  await admin wait --for=condition=Ready node/node --timeout=1s; await admin get serviceaccount default;;
+  await admin wait --for=condition=Ready node/node --timeout=1s; await admin get serviceaccount default; is_whole;;
 import) docker --host unix:///var/run/docker.sock save "$2" | import;;
 install) admin create namespace "$2"; admin label namespace "$2" pod-security.kubernetes.io/enforce=restricted
   # Local volumes belong to root, and the kubelet applies fsGroup to them, as with the disks of a cloud.
@@ -116,22 +130,24 @@ node) cd "$S"; busybox hostname node; all=$(hierarchies)
   # The kubelet would write these six settings, which belong to the whole machine. It gets files of its own.
   for p in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
     f=sysctl/$(basename "${p%=*}"); echo "${p#*=}" > "$f"; mount --bind "$f" "/proc/sys/${p%=*}"; done
+  # The kubelet ends if it may not read the kernel's log, as in a container of Docker. It only looks there for kills for lack of memory.
+  mount --bind /dev/null /dev/kmsg
   mount --make-rshared /
   # No kube-proxy: the addresses of the API's service and of DNS are simply the node's.
   ip link set lo up; ip link add svc type bridge; ip addr add $API/32 dev svc; ip addr add 10.96.0.10/32 dev svc; ip link set svc up
-  run() { env -i PATH="$PATH" HOME="$S" "$@" > "log/$1.log" 2>&1 & }
-  run etcd --data-dir /run/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380
-  run containerd --config containerd.toml
+  run() { env -i PATH="$PATH" HOME="$S" "$@" > "log/$1.log" 2>&1 || true; echo "$1" >> ended; }
+  run etcd --data-dir /run/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 &
+  run containerd --config containerd.toml &
   run kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address $API --advertise-address $API --secure-port 443 \
     --service-cluster-ip-range 10.96.0.0/24 --tls-cert-file all.crt --tls-private-key-file all.key --client-ca-file ca.crt \
     --kubelet-client-certificate all.crt --kubelet-client-key all.key --kubelet-preferred-address-types InternalIP \
-    --service-account-issuer https://$API --service-account-key-file sa.key --service-account-signing-key-file sa.key --authorization-mode RBAC
+    --service-account-issuer https://$API --service-account-key-file sa.key --service-account-signing-key-file sa.key --authorization-mode RBAC &
   touch ready; await kubectl --kubeconfig admin.conf --cache-dir cache get --raw /readyz
   run kube-controller-manager --kubeconfig admin.conf --leader-elect=false --secure-port 0 --root-ca-file ca.crt \
-    --service-account-private-key-file sa.key --flex-volume-plugin-dir /var/lib/volume-plugins
-  run kube-scheduler --kubeconfig admin.conf --leader-elect=false --secure-port 0
-  run kubelet --kubeconfig admin.conf --config kubelet.yaml --node-ip $API --hostname-override node
-  run coredns -conf Corefile
+    --service-account-private-key-file sa.key --flex-volume-plugin-dir /var/lib/volume-plugins &
+  run kube-scheduler --kubeconfig admin.conf --leader-elect=false --secure-port 0 &
+  run kubelet --kubeconfig admin.conf --config kubelet.yaml --node-ip $API --hostname-override node &
+  run coredns -conf Corefile &
   wait;;
 admin) shift; admin "$@";;
 net) shift; exec nsenter -t "$(init_pid)" -n unshare --mount sh -c 'mount --bind "$0" /etc/resolv.conf && exec "$@"' "$S/resolv.conf" "$@";;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use super::shell::Cmd;
+use super::shell::{Cmd, end_of_file};
 use super::{paths, sandbox};
 
 pub(super) const SOCKET: &str = "unix:///var/run/docker.sock";
@@ -76,10 +76,10 @@ fn launch() -> Result<()> {
     let begun = Instant::now();
     while !answers() {
         if let Some(status) = child.try_wait().context("cannot wait for dockerd")? {
-            bail!("dockerd ended ({status}); see {}", log.display());
+            bail!("dockerd ended ({status}); {}", end_of_file(&log));
         }
         if begun.elapsed() > Duration::from_secs(60) {
-            bail!("dockerd does not answer after 60 s; see {}", log.display());
+            bail!("dockerd does not answer after 60 s; {}", end_of_file(&log));
         }
         std::thread::sleep(Duration::from_millis(200));
     }

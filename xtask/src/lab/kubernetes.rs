@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::client::{Client, Secure};
 use super::shell::Cmd;
@@ -77,7 +77,8 @@ impl Kubernetes {
         }
         drop(installing);
         cluster.script(&["down"]).run()?;
-        cluster.script(&["up"]).run()?;
+        let up = cluster.script(&["up"]).finish()?;
+        ensure!(up.status.success(), "Kubernetes does not start: {}", up.stderr.trim());
         Ok(cluster)
     }
 
@@ -140,6 +141,16 @@ impl Kubernetes {
         let install = self.script(&["install", chart.name]).env("IMAGE", tag).env("ID", id);
         install.env("JARS", image::jars(&Single::version())?).run()?;
         self.script(&["login", chart.name]).run()
+    }
+
+    /// Fails with the end of its log if a container of the chart ends again and again.
+    pub(crate) fn check_pods(&self, chart: Chart) -> Result<()> {
+        const SCRIPT: &str = r#"for pod in $(kubectl get pods --no-headers | awk '/CrashLoopBackOff/ || $4 > 1 {print $1}'); do
+            echo "$pod has ended:"; kubectl logs "$pod" --all-containers --ignore-errors --tail 15; done"#;
+        let name = chart.name;
+        let logs = self.admin(&format!("kubectl() {{ command kubectl -n {name} \"$@\"; }}; {SCRIPT}"))?;
+        ensure!(logs.is_empty(), "{logs}");
+        Ok(())
     }
 
     /// A client in its network, or one on this machine for branches.

@@ -155,3 +155,19 @@ pub(super) fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     lines[lines.len().saturating_sub(6)..].join("; ")
 }
+
+/// Returns the end of a log, for the error of something that did not start.
+pub(super) fn end_of(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(15)..].join("\n")
+}
+
+/// The same for a log in a file, with its path.
+pub(super) fn end_of_file(log: &Path) -> String {
+    let text = std::fs::read(log).unwrap_or_default();
+    format!(
+        "{} ends with:\n{}",
+        log.display(),
+        end_of(&String::from_utf8_lossy(&text))
+    )
+}

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::client::{Client, Served};
 use super::engine::{self, docker};
+use super::shell::end_of;
 use super::{Image, image, kafka, paths};
 
 const LABEL: &str = "kbo.lab.single";
@@ -146,14 +147,14 @@ impl Single {
         loop {
             let state = self.docker(&["inspect", "--format={{.State.Running}} {{.State.StartedAt}}", name])?;
             let (runs, since) = state.trim().split_once(' ').context("the container has no state")?;
-            let log = self.docker(&["logs", "--since", since, name])?;
+            let said = docker().args(["logs", "--since", since, name]).finish()?;
+            // Start scripts and the JVM complain on stderr.
+            let log = said.stdout + &said.stderr;
             if log.contains("Kafka Server started") {
                 return Ok(());
             }
             if runs != "true" || begun.elapsed() > Duration::from_secs(180) {
-                let lines: Vec<&str> = log.lines().collect();
-                let last = lines[lines.len().saturating_sub(15)..].join("\n");
-                bail!("Kafka does not start in {name}:\n{last}");
+                bail!("Kafka does not start in {name}:\n{}", end_of(&log));
             }
             // Each look starts two programs, which take the processors from Kafka.
             std::thread::sleep(Duration::from_secs(1));

@@ -135,7 +135,12 @@ impl Site {
     pub(super) fn install(&mut self, id: &str) -> Result<()> {
         self.cluster.install(self.chart, id)?;
         self.admin(&self.commands_of("kubernetes.md", "rolebinding")?)?;
-        self.ready()
+        wait_until("the pods are ready", PATIENCE, || {
+            self.cluster.check_pods(self.chart)?;
+            // Each look starts a kubectl, which takes the processors from Kafka.
+            std::thread::sleep(Duration::from_secs(1));
+            Ok(self.client("ready --timeout 3").is_ok())
+        })
     }
 
     pub(super) fn uninstall(&self) -> Result<()> {
