@@ -150,7 +150,7 @@
 //!
 //! [`kbo_core`] has the types of configuration, plans, manifests and reports, [`kbo_archive`] reads and writes stores,
 //! [`kbo_repository`] deduplicating ones, and [`kbo_transport`] reaches nodes. All four are there under their names, but no feature needs them.
-//! Unlike this crate's own, their structs may gain fields in any release.
+//! What the manual and the code in this guide do not show may change in any release.
 
 mod backup;
 pub mod backups;

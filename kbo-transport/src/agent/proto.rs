@@ -24,7 +24,7 @@ pub use super::operations::{Reply, Request};
 pub const MAGIC: &[u8; 8] = b"\0kbo-ag\n";
 
 /// Version of the protocol. Both ends must use the same one.
-pub const PROTOCOL: u32 = 14;
+pub const PROTOCOL: u32 = 15;
 
 /// Maximum payload of a message, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;
