@@ -179,8 +179,6 @@ pub struct Draft {
     pub log_file: Option<String>,
     /// `engine.socket`
     pub(crate) engine_socket: Option<String>,
-    /// `restore.keep_config`
-    pub(crate) keep_config: bool,
     /// Set if the nodes are containers of one engine. The inner value is the engine's address, unless it is the
     /// default.
     pub docker: Option<Option<String>>,
@@ -245,7 +243,6 @@ impl Draft {
             known_hosts: None,
             log_file: None,
             engine_socket: None,
-            keep_config: false,
             docker: None,
             kubernetes: None,
             containers: vec![],
@@ -288,14 +285,6 @@ impl Draft {
         if let Some(socket) = &self.engine_socket {
             page.table("engine");
             page.line("socket", &quoted(socket), None);
-        }
-        if self.keep_config {
-            page.table("restore");
-            page.line(
-                "keep_config",
-                "true",
-                Some("fill only empty config directories, unless --replace-config"),
-            );
         }
         self.defaults(&mut page);
         for (name, lines) in &self.containers {

@@ -269,7 +269,7 @@ pub struct RawBackup {
 #[non_exhaustive]
 pub struct RawRestore {
     /// Restore a configuration directory only if it is empty, or with `--replace-config` or `--only config`. It may hold
-    /// renewed keys, or files of a checkout. Default false; `kbo init` writes true.
+    /// renewed keys, or files of a checkout. Default true.
     pub keep_config: Option<bool>,
 }
 

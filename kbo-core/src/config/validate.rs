@@ -82,7 +82,7 @@ impl Config {
                 .map(|text| id::<ClusterId>("cluster.id", text))
                 .transpose()?,
             cluster: Cluster::new(nodes, raw.order.startup.as_deref())?
-                .keeping_config(raw.restore.keep_config == Some(true)),
+                .keeping_config(raw.restore.keep_config != Some(false)),
             access,
             pods,
             ssh_config_files: ssh_config.files().to_vec(),

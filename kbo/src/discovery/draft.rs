@@ -145,7 +145,7 @@ impl Drafting {
         draft.docker = docker.map(|host| Some(host).filter(|host| host != LOCAL_ENGINE));
         match surveys {
             [(Site::Namespace(namespace), _)] => draft.kubernetes = Some(namespace.clone()),
-            _ => (draft.containers, draft.keep_config) = (containers(&found, is_docker), true),
+            _ => draft.containers = containers(&found, is_docker),
         }
         draft.engine_socket = engine.map(str::to_owned);
         let companions = self

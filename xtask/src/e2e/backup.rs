@@ -87,7 +87,7 @@ fn under_load(world: &mut World) -> Result<()> {
     data::write_since(&world.lab, 110_000_000)?;
     world.lab.client_run(["delete", "--topic", "gzip"])?;
     let written = loaded::running(world)?;
-    let report = world.kbo.json(&["restore", &backup.id, "--yes"])?;
+    let report = world.kbo.json(&["restore", &backup.id, "--replace-config", "--yes"])?;
     world.note_window("restore", &report);
     world.lab.wait_ready(super::WHOLE)?;
 

@@ -52,7 +52,9 @@ fn with_combined(world: &mut World, count: usize, more: impl FnOnce(&Few) -> Res
     });
     windows.into_iter().for_each(|window| world.note(window));
     outcome?;
-    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
+    world
+        .kbo
+        .expect(0, &["restore", &backup.id, "--replace-config", "--yes"])?;
     world.kbo.expect(0, &["start"])?;
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &backup.digest)

@@ -53,7 +53,9 @@ fn parted(world: &mut World) -> Result<()> {
 
     kbo.expect(0, &["stop"])?;
     world.kbo.expect(0, &["run", "--recreate", "--no-start"])?;
-    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
+    world
+        .kbo
+        .expect(0, &["restore", &backup.id, "--replace-config", "--yes"])?;
     world.kbo.expect(0, &["start"])?;
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &backup.digest)

@@ -57,7 +57,9 @@ fn dynamic(world: &mut World) -> Result<()> {
     }
 
     // Restoring configuration and data brings back the static quorum.
-    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
+    world
+        .kbo
+        .expect(0, &["restore", &backup.id, "--replace-config", "--yes"])?;
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &backup.digest)
 }

@@ -443,7 +443,9 @@ fn unreachable(world: &World) -> Result<PathBuf> {
 fn back(world: &mut World) -> Result<()> {
     let backup = world.full()?;
     need(world)?;
-    world.kbo.expect(0, &["restore", &backup.id, "--yes"])?;
+    world
+        .kbo
+        .expect(0, &["restore", &backup.id, "--replace-config", "--yes"])?;
     secured::forget(&world.lab)?;
     world.lab.wait_ready(super::WHOLE)?;
     data::unchanged(&world.lab, &backup.digest)
