@@ -151,6 +151,9 @@ pub(crate) struct ReplayArgs {
     /// Add the records to a topic that is not empty
     #[arg(long)]
     pub(crate) append: bool,
+    /// Write the records even if the topic's retention deletes them, and do not extend it
+    #[arg(long)]
+    pub(crate) let_expire: bool,
     /// Folder for offset maps, by which an interrupted replay continues [default: .kbo/replays in the store, or ~/.local/state/kbo/replays for a file]
     #[arg(long, value_name = "DIR")]
     pub(crate) maps: Option<PathBuf>,

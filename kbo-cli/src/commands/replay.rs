@@ -1,9 +1,12 @@
 //! `kbo replay`
 
+use kbo::Wanted;
+use kbo::backups::Contents;
+use kbo::prelude::Dataset;
 use kbo::replay::{Existing, Reached, Replay, ReplayEvent, Replayed, Target};
 
 use super::source::{Reading, Source};
-use super::{Ended, Error};
+use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
 use crate::args::{ReplayArgs, Time};
 use crate::{interrupt, open, output};
@@ -11,7 +14,12 @@ use crate::{interrupt, open, output};
 pub(super) async fn run(context: &Reading<'_>, args: &ReplayArgs) -> Ended {
     interrupt::note_no_undo();
     let seen = match &context.source {
-        Source::Cluster(opened, _) => opened.cluster.unless_interrupted(context.contents("replay")).await??,
+        Source::Cluster(opened, backup) => {
+            opened
+                .cluster
+                .unless_interrupted(contents(opened, backup, &args.topic))
+                .await??
+        }
         Source::File(seed) => seed.contents().await?,
     };
     seen.topic(&args.topic)?;
@@ -68,6 +76,18 @@ pub(super) async fn run(context: &Reading<'_>, args: &ReplayArgs) -> Ended {
         .warnings(replayed.warnings))
 }
 
+/// What the backup holds, unless it is `latest` and only an earlier one has records of the topic.
+async fn contents(context: &Context, backup: &str, topic: &String) -> Result<Contents, Error> {
+    let backup = show::found(context, backup, Wanted::Datasets(&[Dataset::Data])).await?;
+    let seen = context.catalog().contents(backup.id.clone(), "replay").await?;
+    let topics = std::slice::from_ref(topic);
+    let Some(refusal) = context.cluster.emptied(&backup, &seen.picture, topics).await?.pop() else {
+        return Ok(seen);
+    };
+    let outcome = seen.topic(topic).map_or(Outcome::Usage, |_| Outcome::Refused);
+    Err(Error::new(outcome, refusal.message).hint(refusal.hint.unwrap_or_default()))
+}
+
 /// The times that relative ones stand for. A later run would take `1h` for other records.
 fn fixed_times(args: &ReplayArgs) -> String {
     let times = [("--since", args.since), ("--until", args.until)].into_iter();
@@ -90,6 +110,7 @@ fn request(args: &ReplayArgs) -> Replay {
     replay.partitions = args.partitions;
     replay.settings = args.set.iter().cloned().collect();
     replay.groups = args.groups;
+    replay.lets_expire = args.let_expire;
     replay.existing = match (args.create, args.append) {
         (true, _) => Existing::Refuse,
         (_, true) => Existing::Append,

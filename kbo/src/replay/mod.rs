@@ -19,6 +19,7 @@
 mod audit;
 mod groups;
 mod map;
+mod retention;
 mod run;
 mod sending;
 mod settings;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use kbo_archive::topics::{Watch, find_decided};
+use kbo_core::hold::Hold;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
 use kbo_core::text::counted;
@@ -69,6 +71,8 @@ pub struct Replay {
     pub settings: BTreeMap<String, String>,
     /// Whether to translate and commit the offsets of consumer groups.
     pub groups: bool,
+    /// Whether Kafka may delete the records at once. By default a new topic gets a retention hold, and any other is refused.
+    pub lets_expire: bool,
     /// What to do if the topic exists.
     pub existing: Existing,
     /// The folder for offset maps; `None` for `.kbo/replays` in the store.
@@ -143,6 +147,9 @@ pub struct Replayed {
     pub partitions: Vec<Reached>,
     /// The offsets that this run has committed, by group and partition.
     pub groups: BTreeMap<String, BTreeMap<i32, i64>>,
+    /// The retention hold with which this run has created the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
     /// The file with the offset map.
     pub map: PathBuf,
     /// What is worth knowing.

@@ -54,7 +54,7 @@ impl Replayer<'_> {
         // From here on the topic changes, so a failure is part of the report.
         let ended = self
             .fill(&mut map, tails, &settings)
-            .and_then(|()| self.conclude(&mut map, may_repeat, is_audited));
+            .and_then(|()| self.conclude(&mut map, &settings, may_repeat, is_audited));
         let reached = map.partitions.iter().map(|(partition, filled)| Reached {
             partition: *partition,
             records: filled.records,
@@ -104,19 +104,18 @@ impl Replayer<'_> {
     /// Reports timestamps that are past the topic's present retention, or were changed.
     fn judge(&mut self, Times { oldest, shifted }: Times, settings: &Settings) {
         let deletes = has_policy(settings, "delete");
-        if deletes && oldest.is_some() && !settings.contains_key(RETENTION) {
-            self.report.attention.push(format!(
-                "the principal lacks DESCRIBE_CONFIGS, so the {RETENTION} of topic {} is unknown: if the records are older, Kafka deletes them within minutes; check it now, or replay into a new topic with --set {RETENTION}=-1",
-                self.to
-            ));
-        }
         let retention = number(settings, RETENTION).filter(|time| deletes && *time >= 0);
         let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
         if oldest.is_some_and(|time| time < kept_since) {
-            self.report.attention.push(format!(
-                "some records are older than retention.ms of topic {}, so Kafka may delete them within minutes: raise it now, or replay into a new topic with --set retention.ms=-1",
+            let text = format!(
+                "some records are older than retention.ms of topic {}, so Kafka may delete them within minutes: raise it now to keep them",
                 self.to
-            ));
+            );
+            if self.replay.lets_expire {
+                self.warn(text);
+            } else {
+                self.report.attention.push(text);
+            }
         }
         if shifted > 0 {
             self.report.attention.push(format!(
@@ -225,8 +224,14 @@ impl Replayer<'_> {
     }
 
     /// Checks the topic, gives it its final settings, and sets the groups.
-    fn conclude(&mut self, map: &mut Map, may_repeat: bool, is_audited: bool) -> Result<(), Error> {
-        self.verify(map, may_repeat)?;
+    fn conclude(
+        &mut self,
+        map: &mut Map,
+        settings: &Settings,
+        may_repeat: bool,
+        is_audited: bool,
+    ) -> Result<(), Error> {
+        self.verify(map, settings, may_repeat)?;
         if !is_audited && !groups::committed(self.picture, self.replay).is_empty() {
             match self.audit(map)? {
                 Audit::All => {}
@@ -251,7 +256,7 @@ impl Replayer<'_> {
     }
 
     /// With `may_repeat`, records that are not in the map may be a late request of an interrupted run.
-    fn verify(&mut self, map: &Map, may_repeat: bool) -> Result<(), Error> {
+    fn verify(&mut self, map: &Map, settings: &Settings, may_repeat: bool) -> Result<(), Error> {
         let to = self.to;
         if self.target.remote.topic(to).map_err(of_kafka)?.map(|live| live.id) != map.topic_id {
             return Err(Error::new(
@@ -277,12 +282,16 @@ impl Replayer<'_> {
             self.report.attention.push(format!(
                 "topic {to} has {unmapped} not in the offset map: unless another producer wrote {suspicion} from the interrupted run"
             ));
+        } else if others > 0 && has_policy(settings, "compact") {
+            self.report.attention.push(format!(
+                "since the replay began, the compacted topic {to} has got {unmapped} not in the offset map: a replayed value may have replaced a newer one, so write those again"
+            ));
         } else if others > 0 {
             self.warn(format!(
                 "since the replay began, topic {to} has got {unmapped} not in the offset map"
             ));
         }
-        if deleted > 0 {
+        if deleted > 0 && !self.replay.lets_expire {
             self.report.attention.push(format!("Kafka has already deleted {deleted} of the records: check retention.ms and retention.bytes of topic {to}"));
         }
         Ok(())

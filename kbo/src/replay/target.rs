@@ -1,12 +1,15 @@
 //! The cluster that records are written to.
 
+use std::fs::File;
 use std::path::PathBuf;
 
 use kbo_core::cancel::Cancel;
+use kbo_core::hold::Hold;
 use kbo_core::ports::entrance::Entrances;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
 use kbo_core::report::{Outcome, chain};
 use kbo_transport::kafka::remote::{Producer, Remote, entrances_at};
+use tokio::runtime::Handle;
 
 use super::{blocking, of_kafka};
 use crate::{Cluster, Error};
@@ -15,6 +18,8 @@ use crate::{Cluster, Error};
 pub struct Target {
     pub(crate) remote: Remote,
     pub(super) cancel: Cancel,
+    /// The cluster whose store records holds, and the runtime in which it was opened; `None` if kbo has only addresses.
+    home: Option<(Cluster, Handle)>,
 }
 
 impl Target {
@@ -36,7 +41,10 @@ impl Target {
                     let cancel = cluster.cancel().clone();
                     match blocking(move || Self::enter(entrances, cancel)).await {
                         Err(error) if error.outcome != Outcome::Interrupted => error.message,
-                        ended => return ended,
+                        ended => {
+                            let home = Some((cluster.clone(), Handle::current()));
+                            return ended.map(|target| Self { home, ..target });
+                        }
                     }
                 }
                 Ok(_) => "its log dirs have no cluster id".to_owned(),
@@ -76,6 +84,24 @@ impl Target {
         .await
     }
 
+    /// Records a hold in the cluster's store, where `kbo status` and `kbo release` find it. Returns false if there is none. This blocks.
+    pub(super) fn remember(&self, hold: &Hold) -> bool {
+        let Some((cluster, runtime)) = &self.home else {
+            return false;
+        };
+        let Ok(store) = File::open(&cluster.config().storage.cold) else {
+            return false;
+        };
+        // Replays do not take the cluster's lock, and several may run at once.
+        if let Err(error) = store.lock() {
+            tracing::debug!("the folder of the store cannot be locked: {error}");
+        }
+        let noted = runtime.block_on(cluster.0.orchestrator.remember_hold(hold));
+        noted
+            .inspect_err(|error| tracing::warn!("the store cannot record the hold: {}", chain(error)))
+            .is_ok()
+    }
+
     fn enter(entrances: Entrances, cancel: Cancel) -> Result<Self, Error> {
         let mut reasons = vec![];
         for listener in entrances.listeners {
@@ -89,7 +115,11 @@ impl Target {
                 .and_then(|entrance| Remote::enter(entrance, cancel.clone()).map_err(|error| of_kafka(error).message))
             {
                 Ok(remote) if entrances.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
-                    return Ok(Self { remote, cancel });
+                    return Ok(Self {
+                        remote,
+                        cancel,
+                        home: None,
+                    });
                 }
                 Ok(other) => reasons.push(format!(
                     "from here, {} leads to another cluster, {}",

@@ -1,5 +1,6 @@
 //! Decides whether a replay begins, continues or is refused, and creates its topic.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -116,7 +117,7 @@ impl Replayer<'_> {
             name: self.to.to_owned(),
             partitions: self.partitions(),
             replication,
-            settings: self.topic.config.clone(),
+            settings: self.original_settings(),
         };
         for (name, value) in &self.replay.settings {
             match value.is_empty() {
@@ -135,6 +136,7 @@ impl Replayer<'_> {
         if settings.is_empty() {
             settings = self.without_defaults(&mut new.settings, has_future)?;
         }
+        self.hold(&mut new.settings, &mut settings)?;
         let replicas = new.replication;
         if replicas < replication {
             let mut text = format!(
@@ -163,7 +165,7 @@ impl Replayer<'_> {
         let written = (0..)
             .zip(&logs)
             .filter(|(partition, _)| replay.partitions.is_some() || replay.reads(*partition));
-        let held: i64 = written.map(|(_, log)| log.end - log.start).sum();
+        let held = written.map(|(_, log)| log.end.abs_diff(log.start)).max().unwrap_or(0);
         if held > 0 {
             appendable(to, settings, done)?;
         }
@@ -178,8 +180,9 @@ impl Replayer<'_> {
                 .hint(format!("--partitions {has} spreads the records over {them} by key")));
         }
         self.keeps_timestamps(settings)?;
+        self.is_kept_by(settings, held)?;
         if held > 0 {
-            self.warn_of_skipping();
+            self.skips_nothing(&logs, &BTreeSet::new())?;
             if let Some(bytes @ 0..) = number(settings, "retention.bytes") {
                 self.warn(format!("topic {to} has retention.bytes={bytes}: Kafka deletes its oldest records if a partition grows beyond that"));
             }
@@ -187,27 +190,42 @@ impl Replayer<'_> {
         Ok(logs.iter().map(|log| log.end).collect())
     }
 
-    fn warn_of_skipping(&mut self) {
-        let to = self.to;
-        if !groups::committed(self.picture, self.replay).is_empty() {
-            self.warn(format!(
-                "the groups move to the replayed records, and skip what they have not read of those that {to} had before"
-            ));
+    /// Refuses to move a group to the replayed records if it has not read those that the partitions had `before`. Some groups are `set`.
+    fn skips_nothing(&self, before: &[Range<i64>], set: &BTreeSet<String>) -> Result<(), Error> {
+        let (to, is_spread) = (self.to, self.replay.partitions.is_some());
+        for (group, moved) in groups::committed(self.picture, self.replay) {
+            if set.contains(group) || before.iter().all(Range::is_empty) {
+                continue;
+            }
+            let now = self.target.remote.committed(group, to).map_err(of_kafka)?;
+            for (partition, log) in (0..).zip(before) {
+                let next = now.get(&partition).map_or(log.start, |offset| log.start.max(*offset));
+                if next < log.end && (is_spread || moved.contains_key(&partition)) {
+                    let text = format!(
+                        "the group {group} would skip the records that {to}-{partition} has from offset {next} to {}",
+                        log.end
+                    );
+                    let hint = "let the group read them, or move it past them with kafka-consumer-groups.sh, or leave out --groups";
+                    return Err(refused(text).hint(hint));
+                }
+            }
         }
+        Ok(())
     }
 
     fn resume(&mut self, map: Map, settings: Settings) -> Result<Ready, Error> {
         self.has_settings(&settings, Some(&map))?;
-        if map.partitions.values().any(|filled| filled.begin > 0) {
-            self.warn_of_skipping();
-        }
         if !map.is_full {
             self.keeps_timestamps(&settings)?;
+            self.is_kept_by(&settings, 0)?;
             // Once every leader answers, it also works on the requests that it had before.
             self.logs()?;
             std::thread::sleep(SETTLING);
         }
         let logs = self.logs()?;
+        let before = logs.iter().zip(map.partitions.values());
+        let before = Vec::from_iter(before.map(|(log, filled)| log.start..filled.begin));
+        self.skips_nothing(&before, &map.groups)?;
         let mut tails = vec![];
         for (partition, filled) in &map.partitions {
             let log = logs.get(*partition as usize).unwrap_or(&(0..0));

@@ -139,8 +139,8 @@ fn another_setting_is_refused(scene: &mut Scene, backup: &str) -> Result<()> {
 
 fn unknown_defaults_are_not_trusted(scene: &mut Scene, backup: &str) -> Result<()> {
     let replay = |to: &str| format!("replay {backup} --topic orders --to blind-{to}");
-    kbo(scene, 7, &replay("unknown"))?.says("retention.ms of topic blind-unknown is unknown")?;
-    kbo(scene, 7, &replay("short --set retention.ms=1000"))?.says("older than retention.ms")?;
+    kbo(scene, 3, &replay("unknown"))?.says("retention.ms of topic blind-unknown is unknown")?;
+    kbo(scene, 3, &replay("short --set retention.ms=1000"))?.says("older than retention.ms")?;
     kbo(scene, 3, &replay("late --set message.timestamp.type=LogAppendTime"))?;
     kbo(
         scene,
@@ -182,6 +182,8 @@ fn another_history_differs(scene: &mut Scene, _: &str) -> Result<()> {
 fn a_map_counts_only_for_records_that_are_there(scene: &mut Scene, backup: &str) -> Result<()> {
     scene.produce("orders", 150)?;
     let replay = format!("replay {backup} --topic orders --append --groups");
+    kbo(scene, 3, &replay)?.says("the group readers would skip")?;
+    client(scene, "read-group --topic orders --group readers")?;
     let report = data(scene, &replay)?;
     ensure!(
         report["written"] == 100 && report["groups"]["readers"]["0"] == 300,
