@@ -51,7 +51,7 @@ pub(crate) use runbook::{Manner, Section};
 pub(crate) use safeguard::Saving;
 pub use serving::PlannedServing;
 pub use step::Step;
-pub(crate) use topics::{Choice, positions};
+pub(crate) use topics::{Choice, GroupKind, Offsets, offset_of, positions, set_offset};
 pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
 pub(crate) use work::starts;
 

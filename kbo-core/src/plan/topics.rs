@@ -4,6 +4,7 @@
 //! window, [`TopicTask`]s bring Kafka's metadata in line. docs/contributing/kafka-files.md gives the reasons.
 
 mod choose;
+mod offsets;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::text::{counted_with_commas, human};
 use crate::topics::Committed;
 
 pub(crate) use choose::Choice;
+pub(crate) use offsets::{GroupKind, Offsets, offset_of, positions, set_offset};
 
 /// What a restore does to single topics, and what its undo needs to know of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +32,9 @@ pub struct PlannedTopics {
     pub topics: BTreeMap<String, PlannedTopic>,
     /// The running brokers with their `node.id`.
     pub brokers: BTreeMap<NodeName, i32>,
-    /// The offsets to commit, by group.
+    /// The backup's offsets that are committed, by group. The run also sets those of today that would not fit.
     pub groups: BTreeMap<String, Vec<Committed>>,
-    /// The offsets at which share groups start, by group.
+    /// The same for the offsets at which share groups start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: BTreeMap<String, Vec<Committed>>,
     /// If the partitions come from the nodes, and not from a backup: the run that has displaced them.
@@ -64,10 +66,19 @@ pub struct FormerTopic {
     pub shape: Shape,
     /// The first offset of each partition.
     pub starts: Vec<i64>,
+    /// One after the last offset of each partition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ends: Vec<i64>,
+    /// Whether it is the backup's topic, and not a later one of its name. The plans of kbo 0.5 do not say, and leave its offsets alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_original: Option<bool>,
     /// Its configuration as a broker told it in preflight. That may have more than the controller's.
     pub told: Option<BTreeMap<String, String>>,
     /// Its committed offsets by group. Kafka deletes them with the topic.
     pub groups: BTreeMap<String, Vec<Committed>>,
+    /// The same for the start offsets of share groups. They are negative where a group has not fetched yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shares: BTreeMap<String, Vec<Committed>>,
 }
 
 /// A step through Kafka's protocol that concerns the whole cluster. A restore of all data has `Prepare`, `Verify` and `Commit` too.
@@ -187,14 +198,9 @@ impl PlannedTopics {
     }
 
     /// Whether the topics come back only up to a time or an offset.
-    pub(crate) fn rewinds(&self) -> bool {
+    fn rewinds(&self) -> bool {
         let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         partitions.any(|(_, partition)| partition.cut.is_some())
-    }
-
-    /// The offsets that a group gets, as text.
-    pub(crate) fn positions(&self, group: &str) -> String {
-        positions(self.groups.get(group).map_or(&[], Vec::as_slice))
     }
 
     /// One line for each topic, each cut and each group.
@@ -213,21 +219,8 @@ impl PlannedTopics {
             let cuts = topic.partitions.iter().filter_map(|(_, partition)| cut_line(partition));
             std::iter::once(format!("{name} {what} ({}, {bytes})", size(&topic.shape))).chain(cuts)
         });
-        let groups = self.groups.keys().map(|group| match self.rewinds() {
-            true => format!("group {group} goes back to {}", self.positions(group)),
-            false => format!("group {group} goes back to its offsets in these topics"),
-        });
-        let shares = self.shares.iter();
-        let shares = shares.map(|(group, offsets)| format!("share group {group} goes back to {}", positions(offsets)));
-        topics.chain(groups).chain(shares).collect()
+        topics.chain(self.group_lines()).collect()
     }
-}
-
-/// Offsets as text.
-pub(crate) fn positions(offsets: &[Committed]) -> String {
-    let offsets = offsets.iter();
-    let offsets = offsets.map(|one| format!("offset {} of {}-{}", one.offset, one.topic, one.partition));
-    offsets.collect::<Vec<_>>().join(", ")
 }
 
 fn cut_line(partition: &StagedPartition) -> Option<String> {

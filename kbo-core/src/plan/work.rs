@@ -236,9 +236,7 @@ impl<'a> Work<'a> {
         let steps = [
             task(TopicTask::Configure, |_| true),
             self.start().iter().any(waits).then_some(Step::AwaitIsr),
-            task(TopicTask::Commit, |topics| {
-                !topics.groups.is_empty() || !topics.shares.is_empty()
-            }),
+            task(TopicTask::Commit, PlannedTopics::may_set_offsets),
             task(TopicTask::DropAside, |topics| !topics.setting_aside().is_empty()),
         ];
         steps.into_iter().flatten().collect()

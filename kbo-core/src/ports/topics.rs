@@ -161,8 +161,8 @@ pub struct LiveGroup {
     pub name: String,
     /// Whether consumers are connected.
     pub has_members: bool,
-    /// For a share group (KIP-932): the topics of which it keeps state.
-    pub shares: Vec<String>,
+    /// For a share group (KIP-932): its start offsets, by topic and partition. They are negative where it has not fetched yet.
+    pub shares: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
 /// A replica in an archive that is staged on its own.

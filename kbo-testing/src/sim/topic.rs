@@ -147,6 +147,8 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
         let cut = partition.held.as_mut()?.replica.cut.insert(Cut::default());
         (cut.offset, cut.backup_end) = (3, 6);
     }
+    // A topic that was deleted gets the backup's offsets unasked.
+    let groups = !is_cut && today.as_ref().is_some_and(|today| today.id == ID);
     Some(TopicRestoreRequest {
         manifest: manifest.clone(),
         then,
@@ -154,7 +156,7 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
             .map(|today| picture(&today.id, &today.shape, "", if is_cut { BEYOND } else { OUTDATED }))
             .unwrap_or_default(),
         topics: vec![TOPIC.to_owned()],
-        groups: !is_cut,
+        groups,
     })
 }
 
@@ -185,7 +187,7 @@ impl Ledger {
 
     pub(super) fn note(&mut self, stage: &Stage, job: Job, ended: Option<&Ended>) {
         self.told.extend(stage.screen.lines());
-        self.lacks_offsets |= stage.screen.warns("an undo would give groups");
+        self.lacks_offsets |= stage.screen.warns("kbo goes by the offsets");
         self.told.extend(ended.iter().flat_map(|ended| ended.attention.clone()));
         if matches!(job, Job::Restore { .. }) {
             let outcome = ended

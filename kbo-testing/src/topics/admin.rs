@@ -54,7 +54,7 @@ impl Topics {
                 let groups = names.map(|name| LiveGroup {
                     name,
                     has_members: false,
-                    shares: vec![],
+                    shares: [].into(),
                 });
                 return Some(TopicsAnswer::Groups(groups.collect()));
             }

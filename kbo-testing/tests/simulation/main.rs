@@ -366,8 +366,8 @@ fn a_node_that_is_away_when_a_recovery_begins_is_asked_for_unrecorded_swaps_late
 }
 
 /// Requests of the restore of a topic that has to be deleted: the topic is about to be, and it has been created again.
-const BEFORE_DELETION: When = When::Nth(Operation::Topics, 38);
-const AFTER_DELETION: When = When::Nth(Operation::Topics, 50);
+const BEFORE_DELETION: When = When::Nth(Operation::Topics, 41);
+const AFTER_DELETION: When = When::Nth(Operation::Topics, 53);
 
 /// kbo dies in the restore of a topic, and this befalls x1 for longer than the recoveries take. Returns the trace of each from its verdict on.
 fn verdicts<const N: usize>(at: When, what: fn(Duration) -> FaultKind, recoveries: [Job; N]) -> [String; N] {
@@ -414,7 +414,7 @@ fn a_recovery_waits_for_a_holder_of_the_topic_until_it_is_removed_from_the_confi
 }
 
 /// All brokers have been started on the restored partitions.
-const ON_TRIAL: When = When::Nth(Operation::Topics, 56);
+const ON_TRIAL: When = When::Nth(Operation::Topics, 59);
 
 #[test]
 fn a_recovery_goes_on_without_a_removed_holder_of_restored_partitions_only_if_that_is_down() {

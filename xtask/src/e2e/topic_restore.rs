@@ -224,11 +224,8 @@ fn moved(world: &mut World) -> Result<()> {
             ensure!(shared["records"] != 0, "the share group has read nothing");
             world
                 .kbo
-                .expect(3, &words(&restore))?
-                .says("the share group one-sharers")?;
-            world
-                .kbo
-                .expect(0, &["restore", &id, "--topic", "one-orphan", "--dry-run"])?;
+                .expect(0, &words(&format!("{restore} --dry-run")))?
+                .says("share group one-sharers goes back")?;
         }
         Ok(())
     })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{FormerTopic, PlannedTopic, PlannedTopics};
+use super::{FormerTopic, Offsets, PlannedTopic, PlannedTopics};
 use crate::finding::Finding;
 use crate::ids::NodeName;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
@@ -19,7 +19,7 @@ pub(crate) struct Choice<'a> {
     pub(crate) archives: BTreeMap<String, (NodeName, bool)>,
     /// The running brokers with their `node.id`.
     pub(crate) brokers: BTreeMap<NodeName, i32>,
-    /// Whether committed offsets are restored.
+    /// Whether groups get the backup's offsets even where their own are valid.
     pub(crate) with_groups: bool,
 }
 
@@ -36,16 +36,8 @@ impl Choice<'_> {
                 Err(refusal) => findings.push(refusal),
             }
         }
-        let mut groups = groups_of(self.then, |topic| self.with_groups && topics.contains_key(topic));
-        findings.extend(take_back(&topics, &mut groups));
-        let mut shares = shares_of(self.then, &topics);
-        for (group, offsets) in shares.extract_if(.., |_, _| !self.with_groups) {
-            let text = format!(
-                "the share group {group} had reached {}, but will start where its share.auto.offset.reset says, by default at the end",
-                super::positions(&offsets)
-            );
-            findings.push(Finding::warning(text).hint("--groups takes it back to there"));
-        }
+        let groups = self.restored(&self.then.groups, &topics);
+        let shares = self.restored(&self.then.shares, &topics);
         let brokers = self.brokers.clone();
         (
             PlannedTopics {
@@ -57,6 +49,17 @@ impl Choice<'_> {
             },
             findings,
         )
+    }
+
+    /// Those of the backup's offsets that groups get, within the partitions as they are restored.
+    fn restored(&self, offsets: &Offsets, topics: &BTreeMap<String, PlannedTopic>) -> Offsets {
+        chosen(offsets, |one| {
+            let topic = topics.get(&one.topic)?;
+            let is_original = topic.former.as_ref().and_then(|former| former.is_original) == Some(true);
+            let staged = topic.staged(one.partition)?;
+            let offset = one.offset.max(staged.start).min(staged.end);
+            ((self.with_groups || !is_original) && one.offset >= 0).then(|| Committed { offset, ..one.clone() })
+        })
     }
 
     fn topic(&self, name: &str) -> Result<(PlannedTopic, &Topic), Finding> {
@@ -85,7 +88,7 @@ impl Choice<'_> {
                 "read its local records with `kbo cat`, or restore the whole cluster",
             );
         }
-        let former = today.map(|today| self.former(name, today));
+        let former = today.map(|today| self.former(name, then, today));
         let mut holders = former.iter().flat_map(|former| former.shape.replicas.iter().flatten());
         if let Some(id) = holders.find(|id| !self.runs(**id)) {
             let why = format!("has a replica on broker {id}, which is not running or not in kbo.toml");
@@ -124,17 +127,24 @@ impl Choice<'_> {
         self.brokers.values().any(|id| *id == broker)
     }
 
-    fn former(&self, name: &str, today: &Topic) -> FormerTopic {
-        let held = today.partitions.values().map(|partition| partition.held.as_ref());
+    fn former(&self, name: &str, then: &Topic, today: &Topic) -> FormerTopic {
+        let replicas = today.partitions.values();
+        let replicas = replicas.map(|partition| partition.held.as_ref().map(|held| &held.replica));
         FormerTopic {
             id: today.id.clone().unwrap_or_default(),
             shape: Shape {
                 replicas: replicas_of(today),
                 config: today.config.clone(),
             },
-            starts: held.map(|held| held.map_or(0, |held| held.replica.start)).collect(),
+            starts: replicas.clone().map(|one| one.map_or(0, |one| one.start)).collect(),
+            ends: replicas.map(|one| one.map_or(0, |one| one.end)).collect(),
+            is_original: Some(today.id == then.id),
             told: None,
-            groups: groups_of(self.today, |topic| topic == name),
+            groups: chosen(&self.today.groups, |one| {
+                (one.topic == name && self.today.end(one).is_some()).then(|| one.clone())
+            }),
+            // Only the brokers know them.
+            shares: Offsets::new(),
         }
     }
 
@@ -208,70 +218,8 @@ impl Choice<'_> {
             let finding = Finding::warning(format!("{name} had {} and gets {gets}", counted(had, "replica")));
             findings.push(finding.hint("check its min.insync.replicas; kafka-reassign-partitions.sh adds replicas"));
         }
-
-        let restored = groups_of(self.then, |topic| self.with_groups && topic == name);
-        let is_other = topic.former.as_ref().map(|former| &former.id) != then.id.as_ref();
-        let is_beyond =
-            |offset: &Committed| cut_end(topic, offset).is_none() && self.then.end(offset) < Some(offset.offset);
-        let is_wrong = |offset: &Committed| topic.is_created || is_other || is_beyond(offset);
-        let groups = topic.former.iter().flat_map(|former| &former.groups);
-        let stays = |group: &String, offset: &Committed| {
-            let mut restored = restored.get(group).into_iter().flatten();
-            restored.all(|restored| restored.partition != offset.partition)
-        };
-        // Of a topic that is created, a group that is restored has exactly the backup's offsets.
-        let groups = groups.filter(|(group, _)| !(topic.is_created && restored.contains_key(*group)));
-        let wrong = groups.filter(|(group, offsets)| offsets.iter().any(|one| is_wrong(one) && stays(group, one)));
-        let wrong: Vec<String> = wrong.map(|(group, _)| group.clone()).collect();
-        if !wrong.is_empty() {
-            let fate = match topic.is_created {
-                true => "are deleted with it",
-                false => "stay, and do not fit the restored records",
-            };
-            let text = format!("the offsets that {} committed in {name} {fate}", some_of(&wrong));
-            let hint = "--groups restores those in the backup; reset others with kafka-consumer-groups.sh";
-            findings.push(Finding::warning(text).hint(hint));
-        }
         findings
     }
-}
-
-/// Where the partition of an offset ends, if the restore cuts.
-fn cut_end(topic: &PlannedTopic, offset: &Committed) -> Option<i64> {
-    let (_, partition) = topic.partitions.get(usize::try_from(offset.partition).ok()?)?;
-    partition.cut.map(|_| partition.end)
-}
-
-/// Makes `groups` leave no offset beyond a cut, be it the backup's or today's.
-fn take_back(
-    topics: &BTreeMap<String, PlannedTopic>,
-    groups: &mut BTreeMap<String, Vec<Committed>>,
-) -> Option<Finding> {
-    let passed = |one: &Committed| cut_end(topics.get(&one.topic)?, one).filter(|end| *end < one.offset);
-    let kept = topics.values().filter(|topic| !topic.is_created);
-    for (group, offsets) in kept
-        .filter_map(|topic| topic.former.as_ref())
-        .flat_map(|former| &former.groups)
-    {
-        for one in offsets.iter().filter(|one| passed(one).is_some()) {
-            let planned = groups.entry(group.clone()).or_default();
-            if !planned
-                .iter()
-                .any(|other| (&other.topic, other.partition) == (&one.topic, one.partition))
-            {
-                planned.push(one.clone());
-            }
-        }
-    }
-    let mut names = vec![];
-    for (group, offsets) in groups {
-        names.extend(offsets.iter().find_map(passed).map(|_| group.clone()));
-        for one in offsets {
-            one.offset = passed(one).unwrap_or(one.offset);
-        }
-    }
-    let text = "these groups have read beyond the cut, and go back to it so that they skip no new record";
-    (!names.is_empty()).then(|| Finding::warning(format!("{text}: {}", some_of(&names))))
 }
 
 /// What becomes of open transactions, and of records that may have been deleted.
@@ -321,27 +269,9 @@ fn replicas_of(topic: &Topic) -> Vec<Vec<i32>> {
         .collect()
 }
 
-/// Where the backup's share groups start in the partitions as they are restored.
-fn shares_of(then: &Picture, topics: &BTreeMap<String, PlannedTopic>) -> BTreeMap<String, Vec<Committed>> {
-    let within = |one: &Committed| {
-        let mut partitions = topics.get(&one.topic)?.partitions.iter();
-        let (_, staged) = partitions.find(|(_, staged)| staged.name.number == one.partition)?;
-        let offset = one.offset.max(staged.start).min(staged.end);
-        Some(Committed { offset, ..one.clone() })
-    };
-    let shares = then.shares.iter();
-    let shares = shares.map(|(group, offsets)| (group.clone(), Vec::from_iter(offsets.iter().filter_map(within))));
-    shares.filter(|(_, offsets)| !offsets.is_empty()).collect()
-}
-
-/// The committed offsets in some topics, by group.
-fn groups_of(picture: &Picture, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<Committed>> {
-    let of_group = |(group, offsets): (&String, &Vec<Committed>)| {
-        let offsets = offsets
-            .iter()
-            .filter(|offset| is_wanted(&offset.topic) && picture.end(offset).is_some());
-        let offsets: Vec<Committed> = offsets.cloned().collect();
-        (!offsets.is_empty()).then(|| (group.clone(), offsets))
-    };
-    picture.groups.iter().filter_map(of_group).collect()
+/// What `choose` makes of each offset, without the groups that are left with none.
+fn chosen(offsets: &Offsets, choose: impl Fn(&Committed) -> Option<Committed>) -> Offsets {
+    let groups = offsets.iter();
+    let groups = groups.map(|(group, all)| (group.clone(), Vec::from_iter(all.iter().filter_map(&choose))));
+    groups.filter(|(_, all)| !all.is_empty()).collect()
 }

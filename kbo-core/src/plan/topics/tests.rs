@@ -171,23 +171,6 @@ fn what_cannot_be_restored_exactly_is_refused() {
 }
 
 #[test]
-fn offsets_beyond_the_end_are_warned_of() {
-    let then = changed(|_| {});
-    let mut today = picture("a", &[&[1]]);
-    let committed = Committed {
-        topic: "t".to_owned(),
-        partition: 0,
-        offset: 101,
-        epoch: 5,
-        metadata: String::new(),
-        time: 0,
-    };
-    today.groups.insert("g".to_owned(), vec![committed]);
-    let (_, told) = chosen(&then, &today);
-    assert!(told.contains("that g committed in t stay"), "{told}");
-}
-
-#[test]
 fn only_holders_stop_unless_they_take_the_quorum_with_them() {
     assert_eq!(stops(planned(&SEPARATE, &[1, 3]).0.steps()), ["n3", "n1"]);
     assert_eq!(stops(planned(&[Role::Combined; 3], &[2]).0.steps()), ["n2"]);
@@ -224,48 +207,61 @@ fn half_of_the_voters_are_no_quorum_and_three_of_five_are() {
 
 /// The picture with a group that has committed this offset.
 fn read_to(offset: i64, mut picture: Picture) -> Picture {
-    let committed = Committed {
-        topic: "t".to_owned(),
-        partition: 0,
-        offset,
-        epoch: 5,
-        metadata: String::new(),
-        time: 0,
-    };
-    picture.groups.insert("g".to_owned(), vec![committed]);
+    picture
+        .groups
+        .insert("g".to_owned(), vec![Committed::at("t", 0, offset)]);
     picture
 }
 
+/// The offsets that the run gives the group `g`, by partition.
+fn due(plan: &PlannedTopics, kind: GroupKind) -> Vec<(i32, i64)> {
+    let offsets = plan.due(kind).remove("g").unwrap_or_default();
+    offsets.iter().map(|one| (one.partition, one.offset)).collect()
+}
+
 #[test]
-fn groups_go_back_only_on_request_and_those_that_will_not_fit_are_named() {
-    let then = read_to(50, picture("a", &[&[1]]));
-    for (today, is_named) in [
-        (read_to(100, picture("a", &[&[1]])), false),
-        (read_to(101, picture("a", &[&[1]])), true),
-        (read_to(7, picture("b", &[&[1]])), true),
-        (read_to(7, picture("a", &[&[1], &[1]])), true),
+fn valid_offsets_stay_and_all_others_are_set_so_that_no_record_is_skipped() {
+    let (one, two): (&[&[i32]], &[&[i32]]) = (&[&[1]], &[&[1], &[1]]);
+    // Today's topic and offset; then what is set if the backup has the group at 50, and if it lacks the group.
+    for (today, known, unknown) in [
+        (read_to(100, picture("a", one)), None, None),
+        (read_to(101, picture("a", one)), Some(100), Some(100)),
+        (read_to(7, picture("a", two)), Some(7), Some(7)),
+        (read_to(101, picture("a", two)), Some(100), Some(100)),
+        (read_to(7, picture("b", one)), Some(50), Some(0)),
+        (read_to(7, picture("b", two)), Some(50), Some(0)),
+        (picture("a", one), None, None),
+        (picture("b", one), Some(50), None),
+        (Picture::default(), Some(50), None),
     ] {
-        let (plan, told) = chosen(&then, &today);
+        let set = |with_groups, then: &Picture| {
+            let plan = chosen_with(with_groups, then, &today).0;
+            due(&plan, GroupKind::Consumer).first().map(|(_, offset)| *offset)
+        };
+        let (with, without) = (read_to(50, picture("a", one)), picture("a", one));
+        assert_eq!((set(false, &with), set(false, &without)), (known, unknown), "{today:?}");
         assert_eq!(
-            (plan.groups.len(), told.contains("that g committed")),
-            (0, is_named),
-            "{told}"
+            (set(true, &with), set(true, &without)),
+            (Some(50), unknown),
+            "{today:?}"
         );
-        let (plan, told) = chosen_with(true, &then, &today);
-        assert_eq!((plan.groups["g"][0].offset, told.as_str()), (50, ""));
     }
 }
 
 #[test]
-fn share_groups_go_back_only_on_request_and_never_beyond_the_end() {
+fn an_offset_of_the_backup_beyond_its_end_goes_back_too() {
+    let plan = chosen(&read_to(150, picture("a", &[&[1]])), &Picture::default()).0;
+    assert_eq!(due(&plan, GroupKind::Consumer), [(0, 100)]);
+}
+
+#[test]
+fn share_groups_of_a_deleted_topic_come_back_unasked() {
     let mut then = read_to(150, picture("a", &[&[1]]));
     then.shares = std::mem::take(&mut then.groups);
-    let (topics, told) = chosen(&then, &Picture::default());
-    assert!(topics.shares.is_empty());
-    assert!(told.contains("the share group g had reached"), "{told}");
+    assert_eq!(due(&chosen(&then, &then).0, GroupKind::Share), []);
 
-    let (topics, told) = chosen_with(true, &then, &Picture::default());
-    assert_eq!((topics.shares["g"][0].offset, told.as_str()), (100, ""));
+    let (topics, told) = chosen(&then, &Picture::default());
+    assert_eq!((due(&topics, GroupKind::Share), told.as_str()), (vec![(0, 100)], ""));
     let (without, cluster, prior) = planned(&SEPARATE, &[1]);
     let with = Plan::restore_topics(without.run.clone(), topics, &cluster, &prior);
     let commit = TopicTask::Commit.into();
@@ -273,12 +269,30 @@ fn share_groups_go_back_only_on_request_and_never_beyond_the_end() {
 }
 
 #[test]
-fn a_restored_group_is_named_if_it_keeps_an_offset_beyond_the_end_of_another_partition() {
+fn a_share_group_forgets_what_it_has_acknowledged_only_if_records_go() {
+    for (id, end, start, set) in [
+        ("a", 100, 40, vec![]),
+        ("a", 150, 40, vec![(0, 40)]),
+        ("a", 150, 120, vec![(0, 100)]),
+        ("a", 150, -1, vec![]),
+        ("b", 20, 20, vec![(0, 0)]),
+    ] {
+        let today = changed(|topic| (topic.id, held(topic).replica.end) = (Some(id.to_owned()), end));
+        let mut plan = chosen(&picture("a", &[&[1]]), &today).0;
+        let former = plan.topics.get_mut("t").unwrap().former.as_mut().unwrap();
+        set_offset(&mut former.shares, "g", Committed::at("t", 0, start));
+        assert_eq!(due(&plan, GroupKind::Share), set, "{id} {end} {start}");
+        assert_eq!(plan.readers(GroupKind::Share).is_empty(), end == 100);
+    }
+}
+
+#[test]
+fn a_restored_group_keeps_no_offset_beyond_the_end_of_another_partition() {
     let then = read_to(50, picture("a", &[&[1], &[1]]));
     let mut today = read_to(101, picture("a", &[&[1], &[1]]));
     today.groups.get_mut("g").unwrap()[0].partition = 1;
-    let (_, told) = chosen_with(true, &then, &today);
-    assert!(told.contains("that g committed"), "{told}");
+    let (plan, _) = chosen_with(true, &then, &today);
+    assert_eq!(due(&plan, GroupKind::Consumer), [(0, 50), (1, 100)]);
 }
 
 #[test]
@@ -353,14 +367,7 @@ fn the_plan_says_which_transactions_it_commits_and_which_deleted_records_may_com
 #[test]
 fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
     let groups = |offsets: &[(&str, i64)]| {
-        let at = |offset| Committed {
-            topic: "t".to_owned(),
-            partition: 0,
-            offset,
-            epoch: 5,
-            metadata: String::new(),
-            time: 0,
-        };
+        let at = |offset| Committed::at("t", 0, offset);
         offsets
             .iter()
             .map(|(name, offset)| ((*name).to_owned(), vec![at(*offset)]))
@@ -393,16 +400,14 @@ fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
             "group new goes back to offset 61 of t-0",
         ]
     );
-    assert!(
-        told.contains("open at the cut") && told.contains("fast, new") && !told.contains("do not fit"),
-        "{told}"
-    );
+    assert!(told.contains("open at the cut"), "{told}");
+    assert!(plan.warning_of_groups().unwrap().message.ends_with("fast, new"));
     assert_eq!(
         plan.topics["t"].former.as_ref().unwrap().groups,
         today.groups,
         "an undo needs them"
     );
-    let restored = |today| chosen_with(true, &then, today).0.groups;
+    let restored = |today| chosen_with(true, &then, today).0.due(GroupKind::Consumer);
     assert_eq!(restored(&today), groups(&[("fast", 20), ("gone", 61), ("new", 61)]));
     let deleted = Picture::default();
     assert_eq!(restored(&deleted), groups(&[("fast", 20), ("gone", 61)]));

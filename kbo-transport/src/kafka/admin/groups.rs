@@ -94,7 +94,7 @@ impl Broker {
             };
             groups.push(LiveGroup {
                 has_members: has_members(&state),
-                shares: shares.into_keys().collect(),
+                shares,
                 name,
             });
         }

@@ -28,6 +28,7 @@ pub(super) const CASES: &[Case] = &[
     .long(),
     Case::new("applications_keep_renewed_offsets_as_long_as_they_use_them", renewed).long(),
     Case::new("applications_in_a_share_group_go_on_in_a_restored_topic", shared).long(),
+    Case::new("applications_that_kbo_stops_skip_nothing_in_a_restored_topic", repaired).long(),
     Case::new("applications_go_on_in_a_branch", branched).long(),
 ];
 
@@ -312,21 +313,42 @@ fn shared(scene: &mut Scene) -> Result<()> {
     all.client(&["latest", "workers"])?;
     kbo.expect(0, INSTANT)?;
     all.client(&["delete", "jobs"])?;
-    let restore = ["restore", "latest", "--topic", "jobs"];
-    kbo.expect(0, &[&restore[..], &["--dry-run"]].concat())?
-        .says("the share group workers had reached offset 40 of jobs-0")?;
-    let restore = [&restore[..], &["--groups", "--yes"]].concat();
+    let restore = ["restore", "latest", "--topic", "jobs", "--yes"];
     kbo.expect(0, &restore)?.says("1 group")?;
     works_on(40..70)?;
 
-    kbo.expect(3, &restore)?.says("--delete-offsets")?;
-    let tool = "java -cp '/opt/kafka/libs/*' org.apache.kafka.tools.consumer.group.ShareGroupCommand --bootstrap-server kafka:19092";
-    all.inside(
-        "kafka",
-        &format!("{tool} --delete-offsets --group workers --topic jobs"),
-    )?;
+    // The group has got beyond the end of the backup, where new jobs then take the same offsets.
+    kbo.expect(0, INSTANT)?;
+    works_on(70..100)?;
+    all.write("jobs", 50)?;
+    works_on(0..50)?;
+    kbo.expect(0, &restore)?.says("1 group")?;
+    all.write("jobs", 80)?;
+    works_on(0..80)?;
+
+    kbo.expect(0, &[&restore[..], &["--groups"]].concat())?;
+    works_on(70..100)
+}
+
+/// The counter is a companion, and the only member of its group.
+fn repaired(scene: &mut Scene) -> Result<()> {
+    let all = Applications::up(scene, LONG_SESSIONS, &[counter("app", SHORT_SESSION, "")])?;
+    let kbo = &all.project.kbo;
+    all.counts("app", 10)?;
+    kbo.expect(0, INSTANT)?;
+    all.write("events", 5)?;
+    all.counts("app", 15)?;
+    let restore = ["restore", "latest", "--topic", "events", "--yes"];
+    let plan = kbo.expect(0, &[&restore[..], &["--groups", "--dry-run"]].concat())?;
+    ensure!(
+        !plan.tells("warning: the group app"),
+        "kbo warns of a member that it stops"
+    );
     kbo.expect(0, &restore)?;
-    works_on(40..100)
+    let offset = all.client(&["offsets", "app"])?;
+    ensure!(offset.trim() == "10", "the group is at {offset}");
+    all.write("events", 8)?;
+    all.counts("app", 23)
 }
 
 /// A branch merges the partitions of the coordinators. Names that differ by one in their last letter are in both of the two.

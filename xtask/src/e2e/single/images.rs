@@ -199,7 +199,8 @@ fn hook(scene: &mut Scene) -> Result<()> {
     scene.node.client(&[&["read-group"], &group[..]].concat())?;
     scene.node.client(&[&["join"], &group[..]].concat())?;
     let restore = ["restore", &backup, "--topic", "orders", "--groups", "--yes"];
-    scene.kbo.expect(3, &restore)?.says("the group billing has members")?;
+    let plain = ["restore", &backup, "--topic", "orders", "--yes"];
+    scene.kbo.expect(3, &plain)?.says("the group billing has members")?;
 
     append(scene, "[hooks]\nbefore = [\"echo stopping the consumers\"]\n")?;
     let mut running = scene.kbo.spawn(&restore)?;

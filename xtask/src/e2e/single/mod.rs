@@ -20,6 +20,7 @@ mod power_cut;
 mod project;
 mod records;
 mod release;
+mod repairs;
 mod reset;
 mod restorable;
 mod rewind;
@@ -66,6 +67,7 @@ pub(super) fn cases() -> Vec<Case> {
         services::CASES,
         trio::CASES,
         records::CASES,
+        repairs::CASES,
         branches::CASES,
         captures::CASES,
         rewind::CASES,

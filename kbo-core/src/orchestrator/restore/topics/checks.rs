@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::brokers::{Brokers, ends};
+use super::readers::{of_share_groups, update};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedTopic, PlannedTopics};
 use crate::ports::topics::Admin;
@@ -17,19 +18,22 @@ const LINGER: Duration = Duration::from_secs(75);
 
 impl Brokers<'_> {
     /// Finds the obstacles, and lets Kafka check the changes. Returns the plan with exact first offsets of the topics to
-    /// delete: the brokers' files, of which it was made, may be a minute behind.
+    /// delete, and with the offsets of share groups: the brokers' files, of which it was made, may be a minute behind.
     pub(super) async fn preflight(&self, stops_companions: bool) -> Result<(Vec<Finding>, PlannedTopics), StepError> {
         let (mut findings, mut plan) = (self.obstacles().await?, self.plan.clone());
         for finding in findings
             .iter_mut()
             .filter(|finding| stops_companions && finding.is_of_clients)
         {
-            finding.severity = Severity::Warning;
-            finding.hint = Some("the restore fails unless these clients are companions, which stop first".to_owned());
+            finding.severity = Severity::Note;
+            let hint = "companions stop first; if other clients remain, the restore ends before it changes a topic";
+            finding.hint = Some(hint.to_owned());
         }
         if refuses(&findings) {
             return Ok((findings, plan));
         }
+        update(&mut plan, &of_share_groups(&self.groups().await?));
+        findings.extend(plan.warning_of_groups());
         for (name, planned) in &mut plan.topics {
             let (shape, dry_run) = (&planned.shape, true);
             if planned.is_created {
@@ -110,8 +114,8 @@ impl Brokers<'_> {
         let (mut findings, mut of_clients) = (vec![], vec![]);
         let mut refuse = |text: String, hint: &str| findings.push(Finding::refusal(text).hint(hint));
         let mut in_use = |text: String, hint: &str| of_clients.push(Finding::refusal(text).hint(hint).of_clients());
-        let described = self.described(None).await?;
-        for (name, topic) in &self.plan.topics {
+        let (described, mut present) = (self.described(None).await?, self.plan.clone());
+        for (name, topic) in &mut present.topics {
             let now = described.get(name);
             let planned = topic.former.as_ref().map(|former| (&former.id, &former.shape.replicas));
             if now.map(|now| (&now.id, &now.replicas)) != planned {
@@ -119,7 +123,9 @@ impl Brokers<'_> {
                 refuse(text, "stop the clients of the topic, and run the command again");
                 continue;
             }
-            let Some(now) = now else { continue };
+            let Some((now, former)) = now.zip(topic.former.as_mut()) else {
+                continue;
+            };
             // The restored replica would join the ISR. After an undo it could then lead with the records that it lacks.
             if !now.is_whole {
                 let text = format!("{name} has replicas that are not in sync, so a failed restore could not be undone");
@@ -141,28 +147,10 @@ impl Brokers<'_> {
                     "stop its producer and wait for transaction.timeout.ms, or end it with kafka-transactions.sh",
                 );
             }
-        }
-        let (groups, rewinds) = (self.groups().await?, self.plan.rewinds());
-        for group in &groups {
-            let name = &group.name;
-            if group.has_members && (self.plan.groups.contains_key(name) || self.plan.shares.contains_key(name)) {
-                let text = format!("the group {name} has members, so its offsets cannot be restored");
-                let other = if rewinds { "" } else { ", or leave out --groups" };
-                in_use(text, &format!("stop its consumers{other}"));
-            }
-            if let Some(topic) = group.shares.iter().find(|topic| self.plan.topics.contains_key(*topic)) {
-                refuse(
-                    format!(
-                        "the share group {name} keeps the state of records in {topic}, which would not fit the restored ones"
-                    ),
-                    "stop its consumers, remove that state with kafka-share-groups.sh --delete-offsets, and restore with --groups: it then starts where it was in the backup, or else at the end",
-                );
-            }
+            former.ends = ends(extents);
         }
         findings.append(&mut of_clients);
-        if rewinds {
-            findings.extend(self.readers(&groups).await?);
-        }
+        findings.extend(self.readers(present).await?);
         Ok(findings)
     }
 

@@ -15,7 +15,7 @@ use super::ownership::{is_filled, is_untouched};
 use crate::ids::NodeName;
 use crate::machine::{Event, Phase};
 use crate::orchestrator::run::{StepError, wrong};
-use crate::plan::{FormerTopic, Overlap, Plan, Step, TopicTask};
+use crate::plan::{FormerTopic, GroupKind, Overlap, Plan, Step, TopicTask};
 use crate::planted::{self, Mistake};
 use crate::ports::node::NodeErrorKind;
 use crate::ports::topics::{Admin, Described, PartitionName, Shape, TopicsRequest};
@@ -79,20 +79,6 @@ impl TopicRestore<'_> {
         Event::UndoDone
     }
 
-    /// Sees to the groups of a run that has ended between its point of no return and their commit. Their consumers may have been running since.
-    async fn commit_late(&self) {
-        let brokers = Brokers::new(self.o, self.plan, super::PREFLIGHT);
-        let is_due = self.plan.rewinds() && !self.plan.groups.is_empty() && brokers.are_groups_unmoved(self).await;
-        if !is_due || self.run.step(&TopicTask::Commit.into()).await.is_err() {
-            for group in self.plan.groups.keys() {
-                self.tell_uncommitted(group, "the run ended before");
-            }
-            for group in self.plan.shares.keys() {
-                self.tell_unstarted(group, "the run ended before");
-            }
-        }
-    }
-
     /// Ends the run with a failure that no recovery would mend.
     fn leave_to_a_person(&self, error: &StepError) {
         self.run.fail(&TopicTask::Revert.to_string(), None, error);
@@ -149,20 +135,32 @@ impl TopicRestore<'_> {
             // What a consumer has committed while the topic was empty does not fit its records.
             let overwrites = filled.iter().all(|(other, _)| *other != name);
             self.brokers.configure(name, &former.shape).await?;
-            for (group, offsets) in &self.last_offsets(name, former) {
-                if let Err(error) = self.brokers.commit(group, offsets, overwrites).await {
-                    self.run.attend(format!(
-                        "the group {group} has lost its offsets in {name}: {}",
-                        chain(&error)
-                    ));
-                }
-            }
+            self.put_groups_back(name, overwrites).await;
             self.run.warn(format!("{name} is back under a new topic id, with the records that were set aside and the groups' offsets from before its deletion"));
             if !is_linked {
                 self.run.attend(format!("{name} may lack the records written just before its deletion; `kbo status` shows what was set aside"));
             }
         }
         Ok(())
+    }
+
+    /// Gives groups the offsets that Kafka has deleted with a topic.
+    async fn put_groups_back(&self, name: &str, overwrites: bool) {
+        let Some(former) = self.last_seen().topics.remove(name).and_then(|topic| topic.former) else {
+            return;
+        };
+        for kind in GroupKind::ALL {
+            for (group, offsets) in former.offsets(kind) {
+                let offsets = Vec::from_iter(offsets.iter().filter(|one| one.offset >= 0).cloned());
+                if !offsets.is_empty()
+                    && let Err(error) = self.set_offsets(kind, group, &offsets, overwrites).await
+                {
+                    let (group, why) = (kind.name(group), chain(&error));
+                    self.run
+                        .attend(format!("the {group} has lost its offsets in {name}: {why}"));
+                }
+            }
+        }
     }
 
     /// A node has no copy of a log that was cut if its disk was full, or if kbo 0.2 has swapped it back.

@@ -28,7 +28,7 @@ impl TopicRestore<'_> {
             TopicTask::Prepare => {
                 self.run.restore().skip_producer_ids().await;
                 self.run.restore().drain_producer_ids().await?;
-                self.note_offsets().await?;
+                self.note_offsets(|_| true).await?;
                 self.prepare_topics().await?;
             }
             TopicTask::Verify => {
@@ -37,6 +37,8 @@ impl TopicRestore<'_> {
                 self.verify_topics()
                     .await
                     .inspect_err(|_| self.run.results().window = None)?;
+                // A consumer that is no member of its group may have committed until its broker stopped.
+                self.note_offsets(|topic| !topic.is_created).await?;
                 self.run.restore().note_topics_served(self.plan.topics.len());
             }
             TopicTask::Configure => {
