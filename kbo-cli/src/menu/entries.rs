@@ -176,7 +176,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::Restore, "Restore a backup", "staged, verified, then swapped in", &["restore"], &[ANY, Ask::Part], Consent::AsksItself),
     entry(Group::Restore, "Restore topics", "only these go back; their brokers restart", &["restore"], &[ANY, TOPICS, Ask::Choice("With the offsets of consumer groups?", &[
         ("Yes, as in the backup", &["--groups"]),
-        ("No", &[]),
+        ("Only where today's do not fit", &[]),
     ])], Consent::AsksItself),
 
     entry(Group::Restore, "Reset", "the data go back to a named backup", &["reset"], &[Ask::Backup(Which::Pinned)], Consent::Plan),

@@ -28,11 +28,7 @@ pub(super) const CASES: &[Case] = &[
 
 pub(super) const DOCKER_CASES: &[Case] = &[
     Case::new("single_topics_come_back_on_combined_nodes_with_two_log_dirs", combined).long(),
-    Case::new(
-        "single_topics_come_back_where_their_replicas_are_now_unless_they_are_shared",
-        moved,
-    )
-    .long(),
+    Case::new("single_topics_come_back_where_their_replicas_are_now", moved).long(),
 ];
 
 /// The topics that are restored, named after what happens to them since the backup.
