@@ -9,7 +9,7 @@ use kbo_archive::topics::{Digest, Excerpt, Watch, digests};
 use kbo_core::cancel::Cancel;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::report::Outcome;
-use kbo_core::text::{human, some_of};
+use kbo_core::text::{counted, human, some_of};
 use kbo_core::topics::{Picture, diff, is_internal};
 use serde::Serialize;
 
@@ -64,6 +64,9 @@ pub struct Omission {
     pub name: String,
     /// Why not.
     pub reason: String,
+    /// Whether only the limit of bytes is the reason.
+    #[serde(skip)]
+    is_beyond_limit: bool,
 }
 
 /// The offsets of a partition that both sides have.
@@ -85,12 +88,13 @@ impl Cluster {
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
     /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
     /// let backup = cluster.catalog().contents(id, "diff").await?;
-    /// println!("{} differences", cluster.compare(&backup, None, u64::MAX).await?.differences.len());
+    /// println!("{}", cluster.compare(&backup, None, u64::MAX).await?.verdict());
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_picture`] does. What the cluster does not serve is an [`Omission`].
+    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_picture`] does. What the cluster does not serve is an [`Omission`],
+    /// so an empty list of differences is no agreement: see [`Comparison::outcome`].
     pub async fn compare(
         &self,
         first: &Contents,
@@ -118,7 +122,7 @@ impl Cluster {
                 chosen.push(overlap);
             } else {
                 let reason = format!("only {} are read without --all-records", human(most_bytes));
-                comparison.omit(overlap, reason);
+                comparison.omit(overlap, reason, true);
             }
         }
         // The second side is the one that may not answer, which spares reading the first.
@@ -127,7 +131,7 @@ impl Cluster {
         for (overlap, reading) in chosen.into_iter().zip(self.read_side(second, excerpts).await?) {
             match reading {
                 Ok(digest) => served.push((overlap, digest)),
-                Err(reason) => comparison.omit(overlap, reason),
+                Err(reason) => comparison.omit(overlap, reason, false),
             }
         }
         let excerpts = served.iter().map(|(overlap, _)| overlap.sides[0].clone()).collect();
@@ -135,7 +139,7 @@ impl Cluster {
             match reading {
                 Ok(first) if first.is_like(&second) => comparison.equal_records += first.records(),
                 Ok(first) => comparison.differ(overlap.name, [first, second].map(|digest| digest.to_string())),
-                Err(reason) => comparison.omit(overlap, reason),
+                Err(reason) => comparison.omit(overlap, reason, false),
             }
         }
         comparison.differences.sort_by(|one, other| one.name.cmp(&other.name));
@@ -148,7 +152,7 @@ impl Cluster {
         });
         comparison.differences.splice(..0, of_pictures);
         let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for Omission { name, reason } in &comparison.not_compared {
+        for Omission { name, reason, .. } in &comparison.not_compared {
             reasons.entry(reason).or_default().push(name.clone());
         }
         for (reason, names) in reasons {
@@ -183,6 +187,37 @@ impl Cluster {
 }
 
 impl Comparison {
+    /// [`Outcome::Done`] if there is an answer, whether the sides differ or not. Without a difference it is [`Outcome::Failed`] if none of
+    /// the records was compared, and [`Outcome::Attention`] if some could not be read.
+    pub fn outcome(&self) -> Outcome {
+        if !self.differences.is_empty() || self.not_compared.is_empty() {
+            Outcome::Done
+        } else if self.equal_records == 0 {
+            Outcome::Failed
+        } else if self.not_compared.iter().all(|one| one.is_beyond_limit) {
+            Outcome::Done
+        } else {
+            Outcome::Attention
+        }
+    }
+
+    /// The result in one sentence.
+    pub fn verdict(&self) -> String {
+        let both = format!("{} and {}", self.first, self.second);
+        let found = counted(self.differences.len(), "difference");
+        let omitted = counted(self.not_compared.len(), "partition");
+        match (self.differences.len(), self.not_compared.len(), self.equal_records) {
+            (0, 0, _) => format!("{both} hold the same"),
+            (0, _, 0) => format!("cannot tell whether {both} differ: the records of {omitted} were not compared"),
+            (0, _, equal) => format!(
+                "{both} agree in the {} compared; the records of {omitted} were not compared",
+                counted(equal, "record that was|records that were")
+            ),
+            (_, 0, _) => format!("{found} between {both}"),
+            _ => format!("{found} between {both}; the records of {omitted} were not compared"),
+        }
+    }
+
     fn differ(&mut self, name: String, [first, second]: [String; 2]) {
         self.differences.push(Difference {
             subject: "records",
@@ -203,7 +238,11 @@ impl Comparison {
                 let name = format!("{name}-{number}");
                 let (Some(one), Some(other)) = (&one.held, &other.held) else {
                     let reason = "a replica is missing".to_owned();
-                    self.not_compared.push(Omission { name, reason });
+                    self.not_compared.push(Omission {
+                        name,
+                        reason,
+                        is_beyond_limit: false,
+                    });
                     continue;
                 };
                 let offsets = one.replica.start.max(other.replica.start)..one.replica.end.min(other.replica.end);
@@ -217,13 +256,17 @@ impl Comparison {
     }
 
     /// Notes a partition that is not read. Another last batch at the same offset shows a difference without that.
-    fn omit(&mut self, Overlap { name, sides }: Overlap, reason: String) {
+    fn omit(&mut self, Overlap { name, sides }: Overlap, reason: String, is_beyond_limit: bool) {
         let [one, other] = sides.map(|(held, _)| held.replica);
         match one.last_batch.zip(other.last_batch) {
             Some((first, second)) if one.end == other.end && first != second => {
                 self.differ(name, [first, second].map(|sum| format!("last batch {sum:08x}")));
             }
-            _ => self.not_compared.push(Omission { name, reason }),
+            _ => self.not_compared.push(Omission {
+                name,
+                reason,
+                is_beyond_limit,
+            }),
         }
     }
 }
@@ -270,4 +313,34 @@ fn consume(target: &Target, excerpts: &[Excerpt], cancel: &Cancel) -> Result<Vec
         readings.push(reading.map_err(|error| error.message));
     }
     Ok(readings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_was_compared_counts_as_agreement() {
+        for (equal_records, is_beyond_limit, outcome, words) in [
+            (0, false, Outcome::Failed, "cannot tell"),
+            (0, true, Outcome::Failed, "cannot tell"),
+            (5, false, Outcome::Attention, "in the 5 records that were compared"),
+            (5, true, Outcome::Done, "1 partition were not compared"),
+        ] {
+            let (name, reason) = ("orders-0".to_owned(), String::new());
+            let mut comparison = Comparison {
+                equal_records,
+                not_compared: vec![Omission {
+                    name,
+                    reason,
+                    is_beyond_limit,
+                }],
+                ..Comparison::default()
+            };
+            assert_eq!(comparison.outcome(), outcome);
+            assert!(comparison.verdict().contains(words), "{}", comparison.verdict());
+            comparison.differ("prices-0".to_owned(), Default::default());
+            assert_eq!(comparison.outcome(), Outcome::Done);
+        }
+    }
 }

@@ -1,11 +1,9 @@
 //! `kbo diff`
 
-use kbo::comparison::Comparison;
-use kbo::text::counted;
-
-use super::show::{done, or_dash, table};
+use super::show::{or_dash, table};
 use super::topics::{MOST_READ, seen};
 use super::{Context, Ended};
+use crate::answer::Answer;
 use crate::args::DiffArgs;
 use crate::output;
 
@@ -25,22 +23,6 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> Ended {
         let head = ["", "NAME", &comparison.first, &comparison.second.to_uppercase()];
         table(&head, rows, &[]);
     }
-    let answer = done(&comparison, verdict(&comparison))?;
+    let answer = Answer::new(comparison.outcome(), &comparison).verdict(comparison.verdict());
     Ok(answer.about(Some(&first.id)).warnings(comparison.warnings))
-}
-
-fn verdict(comparison: &Comparison) -> String {
-    let both = format!("{} and {}", comparison.first, comparison.second);
-    let found = match comparison.differences.len() {
-        0 if comparison.not_compared.is_empty() => format!("{both} hold the same"),
-        0 => format!("no difference found between {both}"),
-        count => format!("{} between {both}", counted(count, "difference")),
-    };
-    match comparison.not_compared.len() {
-        0 => found,
-        count => format!(
-            "{found}; the records of {} were not compared",
-            counted(count, "partition")
-        ),
-    }
 }
