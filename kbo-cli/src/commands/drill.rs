@@ -77,7 +77,7 @@ fn show(drilled: &Drilled) {
     if drilled.rehearsal.operational_seconds.is_none() && drilled.kept.is_none() {
         let id = &drilled.id;
         output::error_line(&format!(
-            "hint: `kbo verify {id} --deep` may name the file; `kbo drill {id} --keep` leaves the nodes' logs"
+            "hint: `kbo verify {id} --deep` may name the file; the same command with --keep leaves the nodes' logs"
         ));
     }
     if let Some(name) = &drilled.kept {

@@ -44,7 +44,7 @@ use serde::Serialize;
 
 use crate::transports::blocking;
 use crate::{Cluster, Error, Outcome};
-use preflight::{heap, image, refuse_tiered, startable};
+use preflight::{heap, image, is_own_kafka, refuse_tiered, startable};
 
 /// The command, in the record of a backup's health.
 const BY: &str = "drill";
@@ -55,7 +55,7 @@ const BY: &str = "drill";
 pub struct Drill {
     /// The engine that runs the containers.
     pub on: Engine,
-    /// An image for all nodes instead of their own, to rehearse an upgrade.
+    /// An image for all nodes instead of their own, to rehearse an upgrade. A failure in it does not count against the backup.
     pub image: Option<String>,
     /// Whether only the ends of each partition are read.
     pub sample: bool,
@@ -93,7 +93,7 @@ pub enum DrillEvent<'a> {
     Warning(&'a str),
 }
 
-/// A rehearsal that has judged its backup.
+/// A rehearsal that has come to its end.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Drilled {
@@ -102,6 +102,8 @@ pub struct Drilled {
     /// What was found.
     #[serde(flatten)]
     pub rehearsal: Rehearsal,
+    /// Whether it has failed under another Kafka than that of the backup. That says nothing of the backup, and is not recorded with it.
+    pub blames_image: bool,
     /// How long all of it took.
     pub seconds: f64,
     /// The container that holds the others, if they were kept.
@@ -113,11 +115,14 @@ pub struct Drilled {
 }
 
 impl Drilled {
-    /// [`Outcome::Damaged`] unless the backup has passed.
+    /// [`Outcome::Damaged`] if the backup has failed, and [`Outcome::Failed`] if the image may be to blame.
     pub fn outcome(&self) -> Outcome {
-        match self.rehearsal.has_passed() {
-            true => Outcome::Done,
-            false => Outcome::Damaged,
+        if self.rehearsal.has_passed() {
+            Outcome::Done
+        } else if self.blames_image {
+            Outcome::Failed
+        } else {
+            Outcome::Damaged
         }
     }
 
@@ -130,6 +135,12 @@ impl Drilled {
         };
         let (None, Some(seconds)) = (found.findings.first(), found.operational_seconds) else {
             let first = found.findings.first().map_or("it did not start", String::as_str);
+            if self.blames_image {
+                return format!(
+                    "the rehearsal of {id} has failed in {}{under}: {first}; the backup was taken with another Kafka, so this does not count against the backup",
+                    found.images.join(" and ")
+                );
+            }
             return format!("backup {id} FAILED its rehearsal{under}: {first}");
         };
         format!(
@@ -146,7 +157,7 @@ pub(crate) type Watcher<'a> = &'a (dyn Fn(DrillEvent<'_>) + Sync);
 
 impl Cluster {
     /// Rehearses a backup with data. No node of the cluster is contacted, and no lock is taken. What is found is
-    /// recorded in the health of the backup.
+    /// recorded in the health of the backup, unless it [blames the image](Drilled::blames_image).
     ///
     /// # Errors
     /// Fails if the backup could not be judged: [`Outcome::Refused`] if the engine lacks memory or disk space, or if topics are in tiered
@@ -172,6 +183,7 @@ impl Cluster {
         let mut drilled = Drilled {
             id: id.clone(),
             rehearsal: Rehearsal::default(),
+            blames_image: false,
             seconds: 0.0,
             kept: None,
             brokers: vec![],
@@ -181,6 +193,7 @@ impl Cluster {
         let mut ended = self.unless_interrupted(rehearsing).await.and_then(|ended| ended);
         drilled.rehearsal.sampled = drill.sample;
         match &ended {
+            Ok(()) if drilled.blames_image => {}
             Ok(()) => note(self.stores(), id, &Verdict::of_rehearsal(&drilled.rehearsal)).await,
             Err(damage) if damage.outcome == Outcome::Damaged => {
                 // Kafka has not seen it. Another copy may be whole.
@@ -293,6 +306,8 @@ impl Cluster {
             }
         };
         drilled.rehearsal = sandbox.judge(&progress).await.map_err(failed)?;
+        let is_own = |node| is_own_kafka(node, drill.image.as_deref(), &drilled.rehearsal);
+        drilled.blames_image = !drilled.rehearsal.has_passed() && !nodes.iter().all(is_own);
         let ran = &drilled.rehearsal.kafka_versions;
         let mut then = nodes.iter().filter_map(|node| node.kafka_version.as_ref());
         if let Some(then) = then.find(|then| drill.image.is_none() && !ran.is_empty() && !ran.contains(then)) {

@@ -4,6 +4,7 @@ use kbo_core::container::ServiceRecord;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{Manifest, NodeRecord};
+use kbo_core::rehearsal::Rehearsal;
 use kbo_core::text::{counted, human};
 use kbo_core::topics::Holdings;
 use kbo_transport::drill::Room;
@@ -49,6 +50,20 @@ pub(crate) fn image(node: &NodeRecord, other: Option<&str>) -> Result<String, Er
         };
         Error::usage(text).hint(name_an_image(node))
     })
+}
+
+/// Whether a node was rehearsed with the Kafka that its backup was taken with. `other` is the image that the user has named.
+pub(super) fn is_own_kafka(node: &NodeRecord, other: Option<&str>, rehearsal: &Rehearsal) -> bool {
+    let ran = &rehearsal.kafka_versions;
+    let is_same_version = (node.kafka_version.as_ref())
+        .filter(|_| !ran.is_empty())
+        .map(|then| ran.contains(then));
+    match image(node, None) {
+        // The tag may have moved since.
+        Ok(own) => other.is_none_or(|other| other == own) && is_same_version != Some(false),
+        // A service has no image. One of its version stands in for it, if Kafka comes up there.
+        Err(_) => is_same_version == Some(true) && rehearsal.operational_seconds.is_some(),
+    }
 }
 
 pub(crate) fn refuse_tiered(holdings: &[(String, Holdings)], work: &str) -> Result<(), Error> {

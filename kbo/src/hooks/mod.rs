@@ -264,13 +264,13 @@ impl RunHooks {
         self.finish(record, None).await
     }
 
-    /// Follows a rehearsal that has judged a backup, whether it has passed or not.
+    /// Follows a rehearsal that has come to its end, whether it has passed or not.
     pub async fn after_drill(self, drilled: &crate::drill::Drilled) -> HookReport {
         let mut rehearsal = drilled.rehearsal.clone();
         rehearsal.findings = reasons::bounded(rehearsal.findings);
         let mut record = self.record(drilled.outcome(), drilled.verdict(), None);
         (record.id, record.good) = (Some(drilled.id.clone()), rehearsal.has_passed());
-        record.rehearsal = Some(rehearsal);
+        record.rehearsal = Some(rehearsal).filter(|_| !drilled.blames_image);
         self.finish(record, None).await
     }
 
