@@ -38,6 +38,8 @@ pub enum FindingKind {
     DoubtfulRestart,
     /// Some nodes run, but too few controllers for a quorum.
     LostQuorum,
+    /// kbo cannot log in to the node's Kafka, and could not after a restart either.
+    NoLogin,
 }
 
 /// A result of preflight.

@@ -25,7 +25,7 @@ pub(crate) struct PowerArgs {
     /// Print the plan without running it
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Continue even if brokers are left without a controller quorum
+    /// Continue even if brokers are left without a controller quorum, a stop empties a tmpfs volume, or a removal leaves an anonymous volume behind
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

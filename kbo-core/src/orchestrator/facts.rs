@@ -160,7 +160,7 @@ pub(crate) struct Journals {
 struct Kafka<'a> {
     quorum: Option<Result<(), String>>,
     partitions: Option<Vec<PartitionState>>,
-    /// Brokers that cannot be asked, and why.
+    /// Brokers that cannot be asked and controllers for which kbo has no login, and why.
     unasked: BTreeMap<NodeName, NodeError>,
     controllers: Vec<&'a Node>,
     brokers: Vec<&'a Node>,
@@ -307,14 +307,15 @@ impl Orchestrator {
         let is_up = |node: &Node| prior.get(&node.name).is_some_and(|state| state.is_up());
         let up = |has_role: fn(Role) -> bool| self.cluster.select(|node| has_role(node.role) && is_up(node));
         let (controllers, brokers) = (up(Role::is_controller), up(Role::is_broker));
-        let quorum = match controllers.is_empty() {
-            true => None,
-            false => {
-                let looked = self.quorum_after_election(&controllers).await;
-                Some(looked.map_err(|unready| unready.why))
-            }
-        };
-        let (partitions, unasked) = self.brokers_now(&brokers).await;
+        let mut quorum = None;
+        if !controllers.is_empty() {
+            quorum = Some(self.quorum_after_election(&controllers).await);
+        }
+        let (partitions, mut unasked) = self.brokers_now(&brokers).await;
+        if let Some(Err(unready)) = &mut quorum {
+            unasked.append(&mut unready.shut);
+        }
+        let quorum = quorum.map(|looked| looked.map_err(|unready| unready.why));
         Kafka {
             quorum,
             partitions,

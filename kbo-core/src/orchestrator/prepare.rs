@@ -36,6 +36,7 @@ impl Orchestrator {
         let of_pods =
             crate::preflight::successors(&plan, self.cluster.start_order(), |node| look.facts.node(&node.name));
         look.findings.extend(of_pods);
+        crate::preflight::refuse_blind_restart(&plan, &self.cluster, &mut look.findings);
         let kept = Kept::of(&self.cluster, look.facts.reached());
         look.findings.extend(kept.iter().flat_map(Kept::mixtures));
         look.findings.extend(self.untouched_companions(&plan, &look.facts));

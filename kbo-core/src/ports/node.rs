@@ -80,6 +80,10 @@ pub enum Cause {
     NoWayToEngine,
     /// The host has shown a key that is revoked, or that differs from its known one.
     DistrustedHostKey,
+    /// Kafka's listener has only SASL mechanisms with which kbo cannot log in.
+    UnsupportedMechanism,
+    /// Kafka's listener wants a password or a certificate, and kbo has none.
+    NoCredentials,
 }
 
 /// Kinds of failure on a node.

@@ -1,9 +1,21 @@
 //! Findings from Kafka itself: whether its quorum would form again, and which partitions are already degraded.
 
-use super::{Finding, FindingKind, Judge, Purpose};
-use crate::inventory::Node;
-use crate::ports::node::NodeErrorKind;
+use super::{Finding, FindingKind, Judge, Purpose, Severity};
+use crate::inventory::{Cluster, Dataset, Node};
+use crate::machine::Operation;
+use crate::plan::Plan;
+use crate::ports::node::{Cause, NodeErrorKind};
 use crate::text::{counted, some_of};
+
+/// Refuses a plan that stops Kafka, and would then wait for an answer for which kbo has no login. A new container may have other listeners.
+pub(crate) fn refuse_blind_restart(plan: &Plan, cluster: &Cluster, findings: &mut [Finding]) {
+    let restarts = |node: &Node| plan.stops(&node.name) && plan.starts(&node.name);
+    if plan.operation != Operation::Create && cluster.start_order().iter().any(restarts) {
+        for finding in findings.iter_mut().filter(|one| one.kind == FindingKind::NoLogin) {
+            finding.severity = Severity::Refusal;
+        }
+    }
+}
 
 impl Judge<'_> {
     pub(super) fn kafka(&mut self) {
@@ -40,8 +52,8 @@ impl Judge<'_> {
     }
 
     /// A backup would stop the cluster without being able to tell whether it is up again. A restore or a restart, on
-    /// the other hand, may be the repair. If one broker does not answer, it may be down; if none does, kbo more likely
-    /// cannot reach them.
+    /// the other hand, may be the repair, unless kbo has no login at all ([`refuse_blind_restart`]). If one broker does not answer,
+    /// it may be down; if none does, kbo more likely cannot reach them.
     fn unasked(&mut self) {
         let is_backup = self.backs_up_data();
         for (name, error) in self.input.unasked {
@@ -51,11 +63,29 @@ impl Judge<'_> {
                 true => format!("its Kafka does not answer now: {error}"),
                 false => format!("its Kafka cannot be asked whether it is ready: {error}"),
             };
-            match is_backup && (!may_answer || self.input.partitions.is_none()) {
-                true => self.refuse(node, message).hint = error.hint.clone(),
-                false => self.warn(node, message).hint = error.hint.clone(),
+            let is_refused = is_backup && (!may_answer || self.input.partitions.is_none());
+            let severity = if is_refused {
+                Severity::Refusal
+            } else {
+                Severity::Warning
+            };
+            let is_final = match error.cause {
+                Some(Cause::UnsupportedMechanism) => true,
+                Some(Cause::NoCredentials) => !node.is_some_and(|node| self.restores_config_of(node)),
+                _ => false,
+            };
+            let finding = self.find(severity, node, message);
+            finding.hint.clone_from(&error.hint);
+            if is_final {
+                finding.kind = FindingKind::NoLogin;
             }
         }
+    }
+
+    /// Whether the run may bring back files with credentials.
+    fn restores_config_of(&self, node: &Node) -> bool {
+        matches!(self.input.purpose, Purpose::Restore { datasets, .. } if datasets.contains(&Dataset::Config))
+            && !node.dirs(Dataset::Config).is_empty()
     }
 
     fn runs_without_majority(&self) -> bool {

@@ -8,7 +8,7 @@ use super::{Finding, Judge};
 use crate::container::anonymous_volume;
 use crate::inventory::{Dataset, Node};
 use crate::ports::node::{
-    ContainerState, DirFacts, EngineMount, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence, Storage,
+    ContainerFacts, ContainerState, DirFacts, EngineMount, KafkaDir, KafkaSetup, Mount, NodeFacts, Presence, Storage,
 };
 use crate::text::{human, some_of};
 
@@ -193,7 +193,7 @@ pub(super) fn is_same(kafka: &KafkaDir, dir: &DirFacts) -> bool {
 }
 
 /// Warnings about log dirs that a new container would not get.
-pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Finding> {
+fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Finding> {
     let warning = |(dir, mount): (&str, &Mount)| {
         let (volume, place) = (anonymous_volume(&mount.source).unwrap_or_default(), &mount.destination);
         let text = format!(
@@ -205,6 +205,28 @@ pub(crate) fn in_anonymous_volumes(node: &Node, facts: &NodeFacts) -> Vec<Findin
         Finding::warning(text).on(&node.name).hint(hint)
     };
     anonymous_log_dirs(facts).into_iter().map(warning).collect()
+}
+
+/// The refusal to remove a container whose successor would not get its log dirs.
+pub(crate) fn orphaned_by_removal(node: &Node, facts: &NodeFacts) -> Option<Finding> {
+    let container = facts.container.as_ref().ok()?.as_ref()?;
+    // Kafka's settings may be unreadable, so `data` counts too. It has paths of the node, or of the container.
+    let of_kafka = facts
+        .kafka
+        .iter()
+        .flatten()
+        .flat_map(KafkaSetup::dirs)
+        .map(|dir| &dir.path);
+    let (dir, volume) = of_kafka.chain(&node.data).find_map(|dir| {
+        let source = mount_around(container, dir).map_or(dir, |mount| &mount.source);
+        Some((dir, anonymous_volume(source)?))
+    })?;
+    let text =
+        format!("the log dir {dir} is in an anonymous volume: the next container would start without its records");
+    let hint = format!(
+        "`kbo run --recreate` passes the volume on; or stop the producers, run `kbo backup`, add --force here, and run `kbo restore latest` in the next container; the volume {volume} stays"
+    );
+    Some(Finding::refusal(text).on(&node.name).hint(hint))
 }
 
 /// Kafka's directories that are in an anonymous volume, as paths in the container, each with its mount.
@@ -228,10 +250,15 @@ fn log_dirs_in(facts: &NodeFacts, is_wanted: impl Fn(&Mount) -> bool) -> Vec<(&s
         return vec![];
     };
     let wanted = setup.dirs().filter_map(|dir| {
-        let mounts = container.mounts.iter();
-        let around = mounts.filter(|mount| Path::new(&dir.path).starts_with(&mount.destination));
-        let mount = around.max_by_key(|mount| mount.destination.len())?;
+        let mount = mount_around(container, &dir.path)?;
         is_wanted(mount).then_some((dir.path.as_str(), mount))
     });
     wanted.collect()
+}
+
+/// The innermost mount that has this path of the container.
+fn mount_around<'a>(container: &'a ContainerFacts, path: &str) -> Option<&'a Mount> {
+    let mounts = container.mounts.iter();
+    let around = mounts.filter(|mount| Path::new(path).starts_with(&mount.destination));
+    around.max_by_key(|mount| mount.destination.len())
 }

@@ -1,14 +1,23 @@
 //! Stopping, starting and restarting nodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use kbo_core::ids::NodeName;
+use kbo_core::inventory::{Cluster, Dataset};
 use kbo_core::machine::Operation;
-use kbo_core::ports::node::{ContainerState, NodeErrorKind};
+use kbo_core::ports::decorator::{Ask, Asked, Decorator};
+use kbo_core::ports::node::{
+    ArchiveReport, ArchiveRequest, Cause, ContainerState, NodeError, NodeErrorKind, NodeTransport, StageReport,
+    StageRequest,
+};
+use kbo_core::ports::stream::{ByteSink, ByteSource};
+use kbo_core::preflight::refuses;
 use kbo_core::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, NodeState, Recorder, Shape};
 
-use crate::scene::{Alone, SHAPES};
+use crate::scene::{Alone, RESTORE, SHAPES, Scene, restoring};
 
 fn names(nodes: &[&str]) -> Vec<NodeName> {
     nodes.iter().map(|node| node.parse().expect("a name")).collect()
@@ -248,5 +257,84 @@ async fn a_second_interruption_ends_the_wait_for_a_controller_and_needs_nobody()
             (Outcome::Interrupted, 6),
             "{first}: {report:#?}"
         );
+    }
+}
+
+/// A node to whose Kafka kbo cannot log in.
+struct NoLogin(Arc<dyn NodeTransport>, Cause);
+
+#[async_trait]
+impl Decorator for NoLogin {
+    fn inner(&self) -> &dyn NodeTransport {
+        &*self.0
+    }
+
+    async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
+        match asked {
+            Asked::Kafka => Err(NodeError::new(NodeErrorKind::Refused, "no login").caused_by(self.1)),
+            _ => ask().await,
+        }
+    }
+
+    async fn pass_archive(
+        &self,
+        request: &ArchiveRequest,
+        sink: &mut dyn ByteSink,
+    ) -> Result<ArchiveReport, NodeError> {
+        self.0.archive(request, sink).await
+    }
+
+    async fn pass_stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError> {
+        self.0.stage(request, source).await
+    }
+}
+
+#[tokio::test]
+async fn a_kafka_for_which_kbo_has_no_login_is_stopped_but_not_restarted() {
+    for (name, cause) in [
+        ("c1", Cause::UnsupportedMechanism),
+        ("b1", Cause::UnsupportedMechanism),
+        ("b1", Cause::NoCredentials),
+    ] {
+        let scene = Scene::new(Shape::new(1, 0, 1), RESTORE).await;
+        let mut orchestrator = scene.orchestrator(None);
+        let node = orchestrator.nodes.get_mut(&names(&[name])[0]).unwrap();
+        *node = Arc::new(NoLogin(Arc::clone(node), cause));
+        let manifest = scene.store.manifest_of(&scene.visible[0]).unwrap();
+        let restore = async |datasets| {
+            orchestrator
+                .prepare_restore(restoring(manifest.clone(), datasets))
+                .await
+        };
+        for (prepared, is_refused) in [
+            (restore(vec![Dataset::Data]).await, true),
+            // The configuration may have the credentials.
+            (
+                restore(vec![Dataset::Config, Dataset::Data]).await,
+                cause != Cause::NoCredentials,
+            ),
+            (orchestrator.prepare_power(Operation::Restart, &[], false).await, true),
+            (orchestrator.prepare_power(Operation::Stop, &[], false).await, false),
+        ] {
+            let findings = prepared.findings;
+            assert_eq!(refuses(&findings), is_refused, "{name}, {cause:?}: {findings:#?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_container_with_records_in_an_anonymous_volume_is_removed_only_by_force() {
+    let cluster = FakeCluster::new(Shape::SINGLE);
+    let mut orchestrator = cluster.orchestrator(&MemoryStore::default(), None);
+    let mut nodes = orchestrator.cluster.start_order().to_vec();
+    nodes[0].data = vec![format!("/var/lib/docker/volumes/{}/_data", "0".repeat(64))];
+    orchestrator.cluster = Cluster::new(nodes, None).unwrap();
+    for force in [false, true] {
+        let findings = orchestrator.prepare_remove(&[], force).await.findings;
+        assert!(
+            findings.iter().any(|one| one.message.contains("anonymous volume")),
+            "{findings:#?}"
+        );
+        assert_eq!(refuses(&findings), !force, "{findings:#?}");
     }
 }

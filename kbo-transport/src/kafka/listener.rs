@@ -342,6 +342,24 @@ mod tests {
     }
 
     #[test]
+    fn a_listener_whose_mechanisms_kbo_lacks_is_passed_over_or_named() {
+        let text = "process.roles=broker\nlisteners=A://:9092,B://:9094\nlistener.security.protocol.map=A:SASL_SSL,B:SASL_SSL\n";
+        let credentials = Credentials::from(KafkaAccess {
+            sasl: Some(Sasl::new(None, "kbo".to_owned(), Secret::new("x"))),
+            ..KafkaAccess::default()
+        });
+        for (setting, name) in [
+            ("sasl.enabled.mechanisms=OAUTHBEARER", "only OAUTHBEARER"),
+            ("sasl.kerberos.service.name=kafka", "only GSSAPI"),
+        ] {
+            let error = chosen(&format!("{text}{setting}"), Credentials::default(), Side::Broker).unwrap_err();
+            assert!(error.message.contains(name) && !error.hint.unwrap().contains("password"));
+            let both = format!("{text}{setting}\nlistener.name.b.sasl.enabled.mechanisms=GSSAPI, PLAIN");
+            assert_eq!(chosen(&both, credentials.clone(), Side::Broker).unwrap().listener, "B");
+        }
+    }
+
+    #[test]
     fn with_credentials_sasl_is_spoken_where_there_is_nothing_simpler() {
         let credentials = || {
             Credentials::from(KafkaAccess {

@@ -20,7 +20,7 @@ use crate::plan::{Creation, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerReport, ContainerRequest, ContainerState, NodeError, PartitionState};
 use crate::preflight::{
-    Finding, Purpose, Severity, has_no_container, in_anonymous_volumes, lost_with_container, replacement_cannot_start,
+    Finding, Purpose, Severity, has_no_container, lost_with_container, orphaned_by_removal, replacement_cannot_start,
 };
 use crate::text::{agreeing, counted, some_of};
 
@@ -286,9 +286,11 @@ impl Orchestrator {
         look.accepts(self.unsafe_power(Operation::Stop, chosen, &look.facts), force);
         look.findings.extend(self.gone_with_their_stop(chosen, &look.facts));
         for node in self.cluster.chosen(chosen) {
-            if let Some(facts) = look.facts.node(&node.name) {
-                look.findings.extend(in_anonymous_volumes(node, facts));
-            }
+            let orphaned = look
+                .facts
+                .node(&node.name)
+                .and_then(|facts| orphaned_by_removal(node, facts));
+            look.accepts(orphaned, force);
         }
         self.prepared(plan, look)
     }

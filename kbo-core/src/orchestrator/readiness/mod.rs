@@ -16,7 +16,7 @@ use crate::ids::NodeName;
 use crate::inventory::{Node, Role};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
-    ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
+    Cause, ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
 };
 use crate::text::counted;
 use exits::{ExitWatch, MOMENT};
@@ -50,7 +50,7 @@ impl Orchestrator {
         let mut lost = None;
         let mut followed: BTreeMap<i32, usize> = BTreeMap::new();
         let (mut is_led, mut electors) = (false, 0);
-        let mut silent = BTreeSet::new();
+        let (mut silent, mut shut) = (BTreeSet::new(), BTreeMap::new());
         for (name, answer) in join_all(asked).await {
             match &answer {
                 Ok(KafkaAnswer::NotYet(_)) => drop(silent.insert(name.clone())),
@@ -79,6 +79,8 @@ impl Orchestrator {
                     reasons.push(format!("{name}: {error}"));
                     if error.kind == NodeErrorKind::LeaseLost {
                         lost = Some(error);
+                    } else if matches!(error.cause, Some(Cause::UnsupportedMechanism | Cause::NoCredentials)) {
+                        shut.insert(name, error);
                     }
                 }
             }
@@ -88,6 +90,7 @@ impl Orchestrator {
             why: reasons.join("; "),
             lost,
             silent,
+            shut,
             elects: electors == controllers.len() && electors >= majority,
             // The leader that the followers name is itself a member of the majority.
             follows: !is_led && followed.into_values().any(|followers| followers + 1 >= majority),
@@ -280,6 +283,8 @@ pub(super) struct Unready {
     lost: Option<NodeError>,
     /// Controllers whose node answers, but not their Kafka.
     silent: BTreeSet<NodeName>,
+    /// Controllers for which kbo has no login.
+    pub(super) shut: BTreeMap<NodeName, NodeError>,
     /// Whether a majority follows a leader that did not answer itself.
     follows: bool,
     /// Whether all answer and are enough for an election, but none leads, or the leader has not heard from all yet.

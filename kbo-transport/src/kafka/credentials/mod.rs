@@ -12,12 +12,12 @@ mod stores;
 use std::path::Path;
 
 use kbo_core::config::Mechanism;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 
 use super::config::NodeKafkaConfig;
 use super::jaas;
 use super::listener::{Protocol, client_auth_key};
-use super::sasl::{CREDENTIALS, Sasl};
+use super::sasl::{CREDENTIALS, Sasl, unsupported};
 use super::surroundings::Surroundings;
 use super::tls::KafkaAccess;
 use source::Source;
@@ -106,21 +106,28 @@ impl Credentials {
         listener: &str,
         protocol: Protocol,
     ) -> Result<(), NodeError> {
+        if protocol.has_sasl()
+            && let Some(mut error) = unsupported(&mechanisms(config, listener))
+        {
+            error.message = format!("listener {listener} ({protocol}): {}", error.message);
+            return Err(error);
+        }
         let server = self.server(config, listener);
+        let lacking = |text: String| NodeError::new(NodeErrorKind::Refused, text).caused_by(Cause::NoCredentials);
         if protocol.has_tls()
             && wants_certificate(config, listener, server.as_ref())?
             && !self.access.has_identity()
             && !self.sources(server.as_ref()).any(Source::has_keystore)
         {
             let text = format!("listener {listener} requires a client certificate (ssl.client.auth=required)");
-            return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
+            return Err(lacking(text).hint(
                 "set `ca`, `cert` and `key` in `[kafka]` of kbo.toml, or set the truststore and ssl.keystore.location in a client.properties in the node's \
                  configuration directory",
             ));
         }
         if protocol.has_sasl() && self.sasl(config, listener, protocol)?.is_none() {
             let text = format!("listener {listener} ({protocol}) requires SASL credentials, but there are none");
-            return Err(NodeError::new(NodeErrorKind::Refused, text).hint(CREDENTIALS));
+            return Err(lacking(text).hint(CREDENTIALS));
         }
         Ok(())
     }
@@ -302,6 +309,22 @@ fn usual_client(surroundings: &Surroundings) -> Result<Option<Source>, NodeError
         }
     }
     Ok(None)
+}
+
+/// The SASL mechanisms of a listener; empty if its settings do not tell. A start script may add to them, so Kafka's default, GSSAPI, counts
+/// only if Kerberos is set up.
+fn mechanisms(config: &NodeKafkaConfig, listener: &str) -> Vec<String> {
+    let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
+    let get = |key: &str| {
+        config
+            .own
+            .get(&format!("{prefix}{key}"))
+            .or_else(|| config.own.get(key))
+    };
+    let names = get("sasl.enabled.mechanisms").or(get("sasl.kerberos.service.name").map(|_| "GSSAPI"));
+    let names = names.filter(|names| !names.contains('$')).into_iter();
+    let names = names.flat_map(|names| names.split(',')).map(str::trim);
+    names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 /// Whether a listener requires a client certificate.

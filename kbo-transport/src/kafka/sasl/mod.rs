@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use kbo_core::config::Mechanism;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::secret::{REDACTED, Secret};
 use zeroize::Zeroizing;
 
@@ -226,6 +226,23 @@ fn refused(message: String) -> ClientError {
 pub(crate) const CREDENTIALS: &str = "set `sasl_username` and `sasl_password_file` in `[kafka]` of kbo.toml, \
      or put the user and password into a client.properties in the node's configuration directory";
 
+/// The error of a listener that offers these mechanisms, if kbo can use none of them.
+pub(crate) fn unsupported(offered: &[String]) -> Option<NodeError> {
+    if offered.is_empty() || offered.iter().any(|name| name.parse::<Mechanism>().is_ok()) {
+        return None;
+    }
+    let text = format!(
+        "it offers only {} for SASL, with which kbo cannot log in",
+        offered.join(", ")
+    );
+    let hint = "add a listener with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or one without SASL, such as SSL with client certificates";
+    Some(
+        NodeError::new(NodeErrorKind::Refused, text)
+            .caused_by(Cause::UnsupportedMechanism)
+            .hint(hint),
+    )
+}
+
 fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encrypted: bool) -> ClientError {
     let ours: Vec<&str> = suitable.iter().map(|mechanism| mechanism.name()).collect();
     let theirs: Vec<String> = offered
@@ -233,6 +250,9 @@ fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encry
         .take(10)
         .map(|name| name.chars().filter(|c| !c.is_control()).take(40).collect())
         .collect();
+    if let Some(error) = unsupported(&theirs) {
+        return ClientError::Failed(error);
+    }
     let theirs = if theirs.is_empty() {
         "nothing".to_owned()
     } else {
