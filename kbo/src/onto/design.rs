@@ -16,7 +16,7 @@ use super::addresses::Addresses;
 use super::container::Definer;
 use super::listening::{Listening, Texts};
 use super::mounts::{Mount, mounts, set_mounts};
-use super::original::{Contents, originals};
+use super::original::{Contents, LONGEST_TEXT, SHORTEN, originals};
 use super::pairs::{Pair, pairs};
 use super::pins::{Pin, Pins, pins};
 use super::plan::CopiedNode;
@@ -128,7 +128,13 @@ impl Made<'_> {
                 .collect(),
             ..Changes::default()
         };
-        if config.files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
+        if let Some((path, _)) = config.files.iter().find(|(_, content)| content.len() > LONGEST_TEXT) {
+            let text = format!(
+                "its file {path} names the original, and kbo rewrites no file of more than {}",
+                human(LONGEST_TEXT as u64)
+            );
+            findings.push(Finding::refusal(text).on(name).hint(SHORTEN));
+        } else if config.files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
             let text = format!(
                 "its files that name the original have more than {}",
                 human(MAX_BYTES as u64)

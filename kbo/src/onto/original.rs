@@ -17,8 +17,15 @@ use super::text::{Endpoint, is_local};
 use crate::containers::variables;
 use crate::error::Error;
 
-/// Longer files are plugins or logs, and no configuration.
-const LONGEST_TEXT: u64 = 512 << 10;
+/// kbo rewrites no longer file.
+pub(super) const LONGEST_TEXT: usize = 512 << 10;
+
+/// It does not search a longer text for addresses.
+const LONGEST_READ: usize = 64 << 20;
+
+/// The way out for a file that is too long.
+pub(super) const SHORTEN: &str =
+    "shorten it or move it out of the original's configuration directories, and take a new backup";
 
 /// What has to be read from the archives of a backup.
 #[derive(Default)]
@@ -259,27 +266,40 @@ fn inner_hosts(node: &Node, inspected: &Value, body: &Value) -> BTreeSet<String>
     hosts
 }
 
-/// Keeps the text files of an archive.
+/// Keeps the text files of an archive, except for long logs.
 #[derive(Default)]
-struct TextFiles {
-    found: Texts,
-    passing: (String, Vec<u8>),
+pub(super) struct TextFiles {
+    pub(super) found: Texts,
+    /// The current file, as long as it is a text.
+    passing: Option<(String, Vec<u8>)>,
 }
 
 impl Files for TextFiles {
     fn begin(&mut self, path: &str, size: u64) -> Result<bool, kbo_archive::Error> {
-        self.passing = (path.to_owned(), vec![]);
-        Ok(size <= LONGEST_TEXT)
+        // Such as `server.log.2026-01-05-03` and `kafkaServer.out`.
+        let mut extensions = path.rsplit('/').next().unwrap_or(path).split('.').skip(1);
+        let is_log = extensions.any(|extension| matches!(extension, "log" | "out"));
+        self.passing = (size <= LONGEST_TEXT as u64 || !is_log).then(|| (path.to_owned(), vec![]));
+        Ok(self.passing.is_some())
     }
 
     fn content(&mut self, bytes: &[u8]) -> Result<(), kbo_archive::Error> {
-        self.passing.1.extend_from_slice(bytes);
+        self.passing.take_if(|_| bytes.contains(&0));
+        let Some((path, text)) = &mut self.passing else {
+            return Ok(());
+        };
+        text.extend_from_slice(bytes);
+        if text.len() > LONGEST_READ {
+            return Err(kbo_archive::Error::State {
+                what: format!("{path} is too long to be searched for the original's addresses"),
+                hint: Some(SHORTEN),
+            });
+        }
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), kbo_archive::Error> {
-        let (path, bytes) = std::mem::take(&mut self.passing);
-        if !bytes.contains(&0) {
+        if let Some((path, bytes)) = self.passing.take() {
             self.found.insert(path, bytes.into_iter().map(char::from).collect());
         }
         Ok(())

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use kbo_archive::topics::Files;
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{BackupKind, Manifest, NodeRecord};
 use serde_json::{Value, json};
 
 use super::Onto;
 use super::design::Design;
-use super::original::{Contents, MetadataLog, electable};
+use super::original::{Contents, MetadataLog, TextFiles, electable};
 
 const ID: &str = "AkU3OEVBNTcwNTJENDM2Qg";
 const NODES: [(&str, &str); 3] = [("c1", "controller"), ("b1", "broker"), ("b2", "broker")];
@@ -325,6 +326,35 @@ fn combined_nodes_are_refused_if_a_leader_of_the_backup_has_only_an_address() {
     );
     let design = Design::of(&original.unwrap(), &backup.manifest, &backup.contents, &onto.unwrap());
     assert_refused(&design.unwrap(), "could fetch records from the original");
+}
+
+#[test]
+fn a_long_file_that_names_the_original_is_refused_unless_it_is_a_log_or_no_text() {
+    let with = |path: &str, line: &str| {
+        let (mut backup, mut files) = (backup(), TextFiles::default());
+        let content = "# a comment\n".repeat(50_000) + line;
+        if files.begin(path, content.len() as u64).unwrap() {
+            content
+                .as_bytes()
+                .chunks(1 << 16)
+                .for_each(|part| files.content(part).unwrap());
+            files.end().unwrap();
+        }
+        backup.contents.texts[1].extend(files.found);
+        backup.onto(&toml("test", OTHERS, ""))
+    };
+    let voters = "controller.quorum.voters=1@192.0.2.1:9093\n";
+    assert_refused(
+        &with("server.properties", voters),
+        "its file server.properties names the original",
+    );
+    for (path, line) in [
+        ("users.properties", "alice=1\n"),
+        ("logs/server.log.1", voters),
+        ("plugin.jar", "192.0.2.1:9093 \0"),
+    ] {
+        assert_eq!(with(path, line).findings, [], "{path}");
+    }
 }
 
 #[test]
