@@ -175,6 +175,9 @@ impl FakeHost {
         let mut world = self.world();
         let mut short = world.partitions_at(now);
         short.retain(|one| one.leader < 0 || one.isr.len() < one.replicas.len());
+        let left = world.serving.compactions.entry(self.name.clone()).or_default();
+        let is_compacting = *left > 0;
+        *left = left.saturating_sub(1);
         let node = self.node(&mut world);
         let Some(fencing) = node
             .fencing
@@ -203,6 +206,7 @@ impl FakeHost {
         };
         let taken = SnapshotReport {
             replication: (node.is_kafka() && !node.metadata_unreadable).then_some(Replication { settings, short }),
+            compacting: Vec::from_iter(is_compacting.then(|| "orders-0".to_owned())),
             ..take(node, run, &fencing.datasets)?
         };
         node.frozen_at = Some((run.clone(), now));
@@ -275,6 +279,7 @@ pub(super) fn take(node: &mut NodeState, run: &RunId, datasets: &[Dataset]) -> R
         bytes: vec![],
         warnings: vec![],
         replication: None,
+        compacting: vec![],
     };
     for dataset in datasets {
         let live = node.live.get(dataset).cloned().unwrap_or_default();

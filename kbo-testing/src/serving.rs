@@ -1,6 +1,6 @@
 //! What the fake cluster's Kafka serves after a restore, and what it does with holds and producer ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kbo_core::ids::NodeName;
@@ -9,7 +9,7 @@ use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::data::reuse::StableOffsets;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{
-    FeatureRanges, GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest,
+    Batches, FeatureRanges, GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest,
 };
 use kbo_core::served::Expectation;
 use kbo_core::topics::{Assigned, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata};
@@ -34,6 +34,12 @@ pub struct Serving {
     pub requested_ids: i64,
     /// A node whose metadata log has no certain end.
     pub torn_log: Option<NodeName>,
+    /// The nodes whose metadata logs lack the last batch of the others.
+    pub behind: BTreeSet<NodeName>,
+    /// The controllers in whose metadata logs kbo has fenced the brokers.
+    pub fenced_in: BTreeSet<NodeName>,
+    /// How many of the next freezes of each broker catch a compaction of `orders-0`.
+    pub compactions: BTreeMap<NodeName, u32>,
     /// Whether the simulation proves restores.
     pub(crate) is_proven: bool,
     /// Whether the index of a backup lets the nodes link segments.
@@ -151,7 +157,8 @@ impl World {
                 settings.defaults = defaults.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
                 settings.retentions.clone_from(&self.serving.retentions);
                 settings.next_producer_id = self.serving.next_producer_id;
-                settings.log_end = Some((1, 1)).filter(|_| self.serving.torn_log.as_ref() != Some(name));
+                let is_known = self.serving.torn_log.as_ref() != Some(name) && !self.nodes[name].container.is_up();
+                settings.log_end = is_known.then_some((1, i64::from(!self.serving.behind.contains(name))));
                 settings.supported.clone_from(&self.serving.supported);
                 settings.users.clone_from(&self.serving.users);
                 settings.has_authorizer = self.serving.denies;
@@ -161,8 +168,15 @@ impl World {
                 return Ok(ServingAnswer::Here);
             }
             ServingRequest::Locate(_) => return Ok(ServingAnswer::Elsewhere(Some(format!("{name}:9093")))),
-            ServingRequest::AppendProducerIds { next, .. } => {
-                self.serving.next_producer_id = self.serving.next_producer_id.max(*next);
+            ServingRequest::MetadataBetween(..) => return Ok(ServingAnswer::Batches(Batches(vec![1]))),
+            ServingRequest::Amend { missing, amendment, .. } => {
+                let kafka = &mut self.serving;
+                if self.nodes[name].container.is_up() || kafka.behind.contains(name) == missing.0.is_empty() {
+                    return Err(NodeError::new(NodeErrorKind::State, "the metadata log ends elsewhere"));
+                }
+                kafka.next_producer_id = kafka.next_producer_id.max(amendment.next_producer_id.unwrap_or(0));
+                kafka.retentions.extend(amendment.retentions.clone());
+                kafka.fenced_in.extend(amendment.fences.then(|| name.clone()));
                 return Ok(ServingAnswer::Done);
             }
             ServingRequest::Retain { at, .. } | ServingRequest::SkipProducerIds { at, .. }

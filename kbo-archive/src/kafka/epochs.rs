@@ -46,6 +46,11 @@ impl Epochs {
         self.0.first().copied()
     }
 
+    /// The latest epoch and its first offset.
+    pub(crate) fn last(&self) -> Option<(i32, i64)> {
+        self.0.last().copied()
+    }
+
     /// Returns a mismatch with a log that ends before `end` and whose last batch has leader epoch `last`.
     pub(crate) fn mismatch(&self, end: i64, last: i32) -> Option<String> {
         let (epoch, start) = self.0.last()?;

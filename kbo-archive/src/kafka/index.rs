@@ -15,7 +15,7 @@ pub(crate) const LONGEST: u64 = 1 << 30;
 const LONGEST_LINE: u64 = 128 << 20;
 
 /// The time that a broker may take between looking at its first offsets and writing their checkpoint, in milliseconds.
-const CHECKPOINTING: i64 = 1000;
+pub(crate) const CHECKPOINTING: i64 = 1000;
 
 /// A line of the index.
 #[derive(Debug, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use kbo_archive::Error;
 use kbo_archive::snapshot::Fence;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::SnapshotReport;
+use kbo_core::ports::topics::PartitionName;
 
 use crate::support::*;
 
@@ -247,7 +248,42 @@ fn a_compaction_that_was_frozen_between_its_renames_leaves_no_half_of_its_segmen
             put(&machine.data(), &format!("orders-0/00000000000000000{name}"), b"");
         }
     };
-    let (held, ..) = taken(&machine, compacting, |_| ()).unwrap();
+    let (held, _, report) = taken(&machine, compacting, |_| ()).unwrap();
+    assert_eq!(report.compacting, ["orders-0"]);
     let swaps: Vec<&String> = held.keys().filter(|path| path.ends_with(".swap")).collect();
     assert_eq!(swaps, ["orders-0/00000000000000000000.log.swap"]);
+}
+
+#[test]
+fn a_first_offset_that_is_in_no_checkpoint_yet_is_archived_if_the_broker_confirms_it() {
+    const STARTS: &str = "log-start-offset-checkpoint";
+    let (old, raised) = ("0\n1\norders 0 20\n", "0\n1\norders 0 700\n");
+    // With 20, the broker has lost its file of epochs. With 900, it has deleted more since the freeze.
+    for (before, told, after) in [
+        ("", Some(700), raised),
+        (old, Some(900), raised),
+        (old, Some(20), old),
+        (old, None, old),
+        (raised, None, raised),
+    ] {
+        let (machine, to, name) = (running(), Machine::empty(), PartitionName::new("orders", 0));
+        put(&machine.data(), STARTS, before.as_bytes());
+        put(&machine.data(), "orders-0/leader-epoch-checkpoint", b"0\n1\n3 700\n");
+        let mut fence = Fence::link(&run(), &machine.dirs).unwrap();
+        fence.take().unwrap();
+        assert_eq!(
+            fence.doubted_starts(),
+            Vec::from_iter((before != raised).then(|| name.clone()))
+        );
+        fence.tell_starts(told.map(|start| (name, start)));
+        let warnings = fence.keep().unwrap().warnings;
+        assert_eq!(
+            warnings.len(),
+            usize::from(before == old && told.is_none()),
+            "{warnings:?}"
+        );
+        let (bytes, archived) = archive(&machine.dirs).unwrap();
+        unpack(&request(&archived, Dataset::Data), &to.dirs, &bytes).unwrap();
+        assert_eq!(fs::read_to_string(staged(&to.dirs[0]).join(STARTS)).unwrap(), after);
+    }
 }

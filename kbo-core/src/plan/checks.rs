@@ -16,6 +16,8 @@ pub(crate) enum Check {
     ReadProducerIds,
     /// Reads the settings of the swapped data, and what Kafka must serve of them.
     ReadRestored,
+    /// Writes the holds into the restored metadata, and fences the brokers of an instant backup there. Swapping back undoes that.
+    AmendMetadata,
     /// Before a controller stops: no node has come back by its own agent.
     StoppedStayDown,
     /// Before a controller stops: nobody has started a broker that was down.
@@ -75,6 +77,7 @@ impl Check {
         match self {
             Check::RecallRestore => plan.serving.is_some() && !plan.restores_cluster(),
             Check::ReadProducerIds | Check::ReadRestored => plan.restores_cluster(),
+            Check::AmendMetadata => plan.serving.is_some() && plan.topics.is_none(),
             Check::StoppedStayDown => plan.steps().filter(|step| matches!(step, Step::Stop { .. })).count() > 1,
             Check::CompanionsStayDown | Check::ForgetStarts => !plan.companions.is_empty(),
             Check::BrokersWait => starting()

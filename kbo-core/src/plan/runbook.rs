@@ -43,7 +43,7 @@ const RESTORE: &[Section] = &[
         .after(&[CompanionsStayDown, NoMixedData]),
     // Its steps include the proof that Kafka serves the backup.
     START
-        .before(&[ReadRestored, UndoDeadRuns, BrokersWait])
+        .before(&[ReadRestored, UndoDeadRuns, BrokersWait, AmendMetadata])
         .after(&[UnprovenWiped, RestoredCompanionsRun, NoteUnproven, PointOfNoReturn])
         .on_failure(&[ForgetStarts, RestoredWiped]),
     SETTLE.after(&[
@@ -60,13 +60,13 @@ const RESTORE: &[Section] = &[
 const STOP_NODES: &[Section] = &[STOP.guards(&[StoppedStayDown, NoNewBroker])];
 
 const START_NODES: &[Section] = &[
-    START.before(&[RecallRestore, UndoDeadRuns, BrokersWait, RecordsSaved]),
+    START.before(&[RecallRestore, UndoDeadRuns, BrokersWait, RecordsSaved, AmendMetadata]),
     SETTLE.after(&[RecordsKept, NoteUnproven, CompanionsReached, CompanionsRun, AllStarted]),
 ];
 
 const RESTART: &[Section] = &[
     STOP.guards(&[StoppedStayDown, NoNewBroker]),
-    START.before(&[UndoDeadRuns, BrokersWait, RecordsSaved]),
+    START.before(&[UndoDeadRuns, BrokersWait, RecordsSaved, AmendMetadata]),
     SETTLE,
 ];
 
@@ -112,7 +112,8 @@ const SNAPSHOT: Section = Section::new(Phase::Snapshotting, |work| work.snapshot
 const SWAP: Section = Section::new(Phase::Swapping, |work| work.swap());
 
 /// Start the controllers, wait for their quorum, then start the brokers one by one. The cluster is up again.
-const START: Section = Section::new(Phase::Starting, |work| work.comeback().0).before(&[UndoDeadRuns, BrokersWait]);
+const START: Section =
+    Section::new(Phase::Starting, |work| work.comeback().0).before(&[UndoDeadRuns, BrokersWait, AmendMetadata]);
 
 /// Wait until every partition has its leader and its ISR. Then start the companions; those with data have come before.
 const SETTLE: Section = Section::new(Phase::Settling, |work| work.comeback().1)

@@ -102,6 +102,9 @@ pub struct SnapshotReport {
     /// For an instant backup: what the snapshot's metadata log says about the replicas, if it can be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Replication>,
+    /// For an instant backup: the partitions whose segments compaction was exchanging.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub compacting: Vec<String>,
 }
 
 /// The state of the cluster's replicas, according to one node's metadata log.

@@ -1,6 +1,7 @@
 //! What a run asks of a node to prove that Kafka serves a restore, and to keep records from being deleted.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -79,13 +80,19 @@ pub enum ServingRequest {
         /// Their new names and first offsets, each with its [`DisplacedReplica::folder`].
         partitions: Vec<StagedPartition>,
     },
-    /// Moves the counter of producer ids by a record in the metadata log of a restored controller that has not started.
-    AppendProducerIds {
-        /// The latest end of any node's log. A log that ends elsewhere stays as it is.
+    /// Appends records to the metadata log of a restored controller that has not started. If it is repeated, it fails and changes nothing.
+    Amend {
+        /// Where the log must end.
         end: LogEnd,
-        /// The first id that is not issued.
-        next: i64,
+        /// What it lacks of the latest log of all nodes.
+        missing: Batches,
+        /// What follows that.
+        amendment: Amendment,
     },
+    /// Reads the batches after the first of these ends and up to the second, from the metadata log of a node that is not running.
+    MetadataBetween(LogEnd, LogEnd),
+    /// Reads the first offsets of the broker's own replicas of these partitions, which are in order.
+    Starts(Vec<PartitionName>),
     /// Finds out whether any of these hosts and ports is an address of the node's controller. It connects to none of them.
     Locate(Vec<(String, u16)>),
     /// Hashes small files of the node's container, as its next start will see them.
@@ -94,6 +101,28 @@ pub enum ServingRequest {
 
 /// The epoch and the last offset of a metadata log. The greater one is the later.
 pub type LogEnd = (i32, i64);
+
+/// What Kafka is to find in its metadata when it starts on restored data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amendment {
+    /// Whether all brokers are fenced, and each partition waits for its last leader.
+    pub fences: bool,
+    /// `retention.ms` by topic.
+    pub retentions: BTreeMap<String, i64>,
+    /// The first producer id that is not issued.
+    pub next_producer_id: Option<i64>,
+}
+
+/// Record batches of a metadata log.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batches(pub Vec<u8>);
+
+/// Some of the records have secrets.
+impl fmt::Debug for Batches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Batches({} bytes)", self.0.len())
+    }
+}
 
 /// The lowest and the highest level of each feature that a Kafka supports.
 pub type FeatureRanges = BTreeMap<String, (i16, i16)>;
@@ -128,7 +157,11 @@ pub enum ServingAnswer {
     Groups(BTreeMap<String, GroupState>),
     /// The replicas that a run has displaced.
     Displaced(Vec<DisplacedReplica>),
-    /// The files are kept or staged, or the share group has its offsets.
+    /// A part of the metadata log.
+    Batches(Batches),
+    /// The first offsets that the broker tells.
+    Starts(Vec<(PartitionName, i64)>),
+    /// The files are kept, staged or amended, or the share group has its offsets.
     Done,
     /// One of the addresses is the controller's.
     Here,
@@ -185,7 +218,7 @@ pub struct NodeSettings {
     pub retentions: BTreeMap<String, i64>,
     /// The first producer id that no broker has been given.
     pub next_producer_id: i64,
-    /// The last batch of its metadata log, if that is certain.
+    /// Where its metadata log ends; `None` if that cannot be read, or Kafka is running.
     #[serde(default)]
     pub log_end: Option<LogEnd>,
     /// What its Kafka supported when it last registered; empty if that is unknown.

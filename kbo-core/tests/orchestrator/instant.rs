@@ -102,6 +102,24 @@ async fn a_log_that_is_truncated_right_after_the_thaw_costs_another_freeze_and_n
 }
 
 #[tokio::test]
+async fn a_freeze_that_catches_a_compaction_is_repeated_and_the_third_is_kept_with_a_warning() {
+    for (compactions, freezes) in [(1, 2), (2, 3), (3, 3)] {
+        let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+        scene
+            .cluster
+            .serving(|kafka| kafka.compactions.insert("b2".parse().unwrap(), compactions));
+        let faults = Faults::none(scene.cluster.clock());
+        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        let operations = faults.operations();
+        assert_eq!(operations.iter().filter(|what| *what == "b1: freeze").count(), freezes);
+        let warns = report.warnings.iter().any(|text| text.contains("only as a whole"));
+        assert_eq!(warns, compactions == 3, "{report:#?}");
+        scene.check(&report, "a compaction");
+    }
+}
+
+#[tokio::test]
 async fn a_cluster_that_cannot_be_frozen_at_once_is_left_alone_after_three_tries() {
     for knob in ["late", "never"] {
         let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;

@@ -66,6 +66,7 @@ async fn an_old_backup_is_held_before_brokers_start_and_proven() {
         assert!(report.holds[0].held_ms > 3_660_000 && !kafka.was_late, "{kafka:?}");
         assert!(kafka.next_producer_id > 17_000, "{kafka:?}");
         assert_eq!(kafka.renewed, ["billing"]);
+        assert!(kafka.fenced_in.is_empty(), "the backup is a cold one");
         let restores = scene.orchestrator(None).restores().await.unwrap();
         assert_eq!((restores.holds, restores.unproven), (report.holds, None));
     }
@@ -99,12 +100,13 @@ async fn the_next_start_proves_and_holds_what_was_restored_onto_stopped_nodes_an
         power(&scene, Operation::Stop).await;
         let prepared = restore(&scene, false).await;
         let warned = warnings(&prepared);
-        assert!(
-            warned.contains("cannot hold retention: orders loses all its records"),
-            "{warned}"
-        );
+        assert!(warned.contains("the offsets of billing may expire"), "{warned}");
         let report = run(&scene, prepared).await;
         assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
+        // Docker may start the nodes now.
+        let held = || scene.cluster.serving(|kafka| kafka.retentions.get("orders").copied());
+        assert!(held() > Some(3_660_000) && report.holds.len() == 1, "{report:#?}");
+        scene.cluster.clock().advance(Duration::from_secs(3600));
         assert!(
             report.verdict.contains("unproven") && !report.verdict.contains("served"),
             "{}",
@@ -122,6 +124,7 @@ async fn the_next_start_proves_and_holds_what_was_restored_onto_stopped_nodes_an
             started.verdict
         );
         assert_eq!((started.holds.len(), scene.cluster.content()), (1, restored));
+        assert!(held() > Some(7_260_000), "the hold lacks the time until the start");
         // The replaced data stay as long as the restore is in doubt.
         assert_eq!(started.discarded.is_empty(), lacks > 0);
         let again = power(&scene, Operation::Restart).await;
@@ -130,42 +133,89 @@ async fn the_next_start_proves_and_holds_what_was_restored_onto_stopped_nodes_an
 }
 
 #[tokio::test]
-async fn what_kbo_may_not_or_should_not_hold_is_told_before_the_stop() {
-    for (denies, outcome, cause) in [
-        (true, Outcome::Attention, "not authorised"),
-        (false, Outcome::Done, "--let-expire"),
-    ] {
-        let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
-        scene.cluster.serving(|kafka| kafka.denies = denies);
-        let prepared = restore(&scene, !denies).await;
-        let warned = warnings(&prepared);
-        assert!(
-            warned.contains(cause) && warned.contains("orders loses all its records"),
-            "{warned}"
+async fn a_restore_onto_stopped_nodes_that_cannot_hold_retention_is_undone() {
+    for (lets_expire, outcome) in [(false, Outcome::Failed), (true, Outcome::Done)] {
+        let scene = Scene::new(Shape::THREE_AND_THREE, Job::ProvenRestore).await;
+        power(&scene, Operation::Stop).await;
+        let before = scene.cluster.content();
+        scene.cluster.serving(|kafka| kafka.torn_log = "b1".parse().ok());
+        let report = run(&scene, restore(&scene, lets_expire).await).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        assert_eq!(scene.cluster.content() == before, !lets_expire);
+        assert_eq!(
+            report.verdict.contains("would delete records of orders"),
+            !lets_expire,
+            "{}",
+            report.verdict
         );
-        let report = run(&scene, prepared).await;
-        assert_eq!((report.outcome, &report.holds), (outcome, &vec![]), "{report:#?}");
-        assert!(report.verdict.contains("orders"), "{}", report.verdict);
-        assert!(scene.cluster.serving(|kafka| kafka.retentions.is_empty()));
     }
 }
 
 #[tokio::test]
-async fn a_lacking_permission_to_hold_is_told_without_an_index_too() {
-    for denies in [true, false] {
+async fn what_is_let_expire_is_told_before_the_stop() {
+    let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
+    let prepared = restore(&scene, true).await;
+    let warned = warnings(&prepared);
+    assert!(
+        warned.contains("--let-expire") && warned.contains("orders loses all its records"),
+        "{warned}"
+    );
+    let report = run(&scene, prepared).await;
+    assert_eq!((report.outcome, &report.holds), (Outcome::Done, &vec![]), "{report:#?}");
+    assert!(report.verdict.contains("orders"), "{}", report.verdict);
+    assert!(scene.cluster.serving(|kafka| kafka.retentions.is_empty()));
+}
+
+#[tokio::test]
+async fn a_hold_needs_a_permission_only_if_it_cannot_be_written_into_the_metadata() {
+    for (torn, denies, outcome) in [
+        (None, true, Outcome::Done),
+        (Some("x1"), false, Outcome::Done),
+        (Some("x1"), true, Outcome::Attention),
+    ] {
         let scene = Scene::new(Shape::SINGLE, Job::ProvenRestore).await;
-        scene.cluster.serving(|kafka| kafka.denies = denies);
-        let (orchestrator, manifest) = (
-            scene.orchestrator(None),
-            scene.store.manifest_of(&scene.visible[0]).unwrap(),
+        let torn = torn.map(|name| name.parse().unwrap());
+        scene
+            .cluster
+            .serving(|kafka| (kafka.torn_log, kafka.denies) = (torn, denies));
+        let report = run(&scene, restore(&scene, false).await).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        let is_held = scene.cluster.serving(|kafka| kafka.retentions.contains_key("orders"));
+        assert_eq!(is_held, outcome == Outcome::Done);
+        assert_eq!(
+            report.verdict.contains("cannot hold retention"),
+            !is_held,
+            "{}",
+            report.verdict
         );
+    }
+}
+
+#[tokio::test]
+async fn the_brokers_of_an_instant_backup_are_fenced_on_every_controller_unless_a_broker_knows_more() {
+    for (behind, is_clone, fenced, outcome) in [
+        (&[][..], false, 3, Outcome::Done),
+        (&["c1", "c3", "b1"], true, 3, Outcome::Done),
+        (&["c1", "c2", "c3"], false, 0, Outcome::Done),
+        (&["c1", "c2", "c3"], true, 0, Outcome::Failed),
+    ] {
+        let scene = Scene::new(Shape::THREE_AND_THREE, Job::Instant(BackupKind::Cluster)).await;
+        let orchestrator = scene.orchestrator(None);
+        let manifest = scene
+            .store
+            .manifest_of(&scene.run(&orchestrator).await.id.unwrap())
+            .unwrap();
+        let behind = behind.iter().map(|name| name.parse().unwrap()).collect();
+        scene.cluster.serving(|kafka| kafka.behind = behind);
+        let mut options = scene.cluster.serving_options(&manifest);
+        options.starts_later = is_clone;
         let mut prepared = orchestrator
             .prepare_restore(restoring(manifest, vec![Dataset::Data]))
             .await;
-        orchestrator
-            .plan_serving(&mut prepared, ServingOptions::default())
-            .await;
-        assert_eq!(warnings(&prepared).contains("cannot hold"), denies);
+        orchestrator.plan_serving(&mut prepared, options).await;
+        let report = run(&scene, prepared).await;
+        let found = scene.cluster.serving(|kafka| kafka.fenced_in.len());
+        assert_eq!((found, report.outcome), (fenced, outcome), "{report:#?}");
     }
 }
 

@@ -42,6 +42,10 @@ impl Proofs {
         let is_served = report.served.as_ref().is_some_and(|served| served.unproven.is_empty());
         let is_restore = is_calm && matches!(act.job, Job::Restore { .. });
         self.is_owed = is_restore && stage.cluster.states().values().all(|state| !state.is_up());
+        if self.is_owed {
+            // The restore may have moved the ids already.
+            self.next_producer_id = before.next_producer_id;
+        }
         let starts = is_calm && before.is_owed && act.job == Job::Power(Operation::Start);
         let has_asked = starts || is_restore && !self.is_owed;
         let rules = [
@@ -64,6 +68,10 @@ impl Proofs {
             (
                 has_asked && is_restore && act.after >= 30 && (kafka.was_late || report.holds.is_empty()),
                 "brokers ran on expired records without a hold",
+            ),
+            (
+                self.is_owed && act.after >= 30 && report.holds.is_empty(),
+                "a start by somebody else would find expired records without a hold",
             ),
             (
                 has_asked && is_restore && act.after >= 30 && kafka.renewed.is_empty(),

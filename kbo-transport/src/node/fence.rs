@@ -15,6 +15,7 @@ use kbo_core::ports::node::{
     Cause, CleanRequest, ContainerNow, ContainerState, Fence, FenceReport, FenceRequest, NodeContainer, NodeError,
     NodeErrorKind, SnapshotReport, Thawed,
 };
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 
 use super::freezer::{Freezer, ROOTS};
 use super::processes::Processes;
@@ -133,10 +134,13 @@ impl Fence for LocalNode {
             FenceRequest::Keep { run } => {
                 let FenceState {
                     mut taken,
-                    files,
+                    mut files,
                     container,
                     ..
                 } = self.held_for(run)?;
+                if let Some(Files::Linked(fence)) = &mut files {
+                    self.confirm_starts(fence).await;
+                }
                 let mut report = blocking(move || {
                     drop(container);
                     if let Some(files) = files {
@@ -153,6 +157,18 @@ impl Fence for LocalNode {
 }
 
 impl LocalNode {
+    /// Asks the broker whether it has just deleted records, where its files suggest that.
+    async fn confirm_starts(&self, fence: &mut snapshot::Fence) {
+        let doubted = fence.doubted_starts();
+        if doubted.is_empty() {
+            return;
+        }
+        match Box::pin(self.serve(&ServingRequest::Starts(doubted))).await {
+            Ok(ServingAnswer::Starts(told)) => fence.tell_starts(told),
+            other => tracing::info!("the broker does not tell its first offsets: {other:?}"),
+        }
+    }
+
     fn held(&self) -> Option<FenceState> {
         self.fence.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kbo_archive::metadata::{self, Image};
-use kbo_archive::{Error, facts, partitions};
+use kbo_archive::metadata::{self, Image, RestingLog};
+use kbo_archive::{DirSpec, Error, facts, partitions};
 use kbo_core::hold::topic_defaults;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::NodeError;
@@ -29,13 +29,16 @@ impl LocalNode {
                 blocking(move || partitions::stage_displaced(&run, &of, &partitions, &dirs)).await?;
                 return Ok(ServingAnswer::Done);
             }
-            ServingRequest::AppendProducerIds { end, next } => {
-                blocking(move || {
-                    dirs.iter()
-                        .try_for_each(|dir| metadata::append_producer_ids(&dir.path, end, next))
-                })
-                .await?;
+            ServingRequest::Amend {
+                end,
+                missing,
+                amendment,
+            } => {
+                blocking(move || resting_log(&dirs)?.amend(end, &missing, &amendment)).await?;
                 return Ok(ServingAnswer::Done);
+            }
+            ServingRequest::MetadataBetween(from, to) => {
+                return blocking(move || resting_log(&dirs)?.between(from, to).map(ServingAnswer::Batches)).await;
             }
             ServingRequest::Locate(addresses) => return Ok(self.locate(&addresses).await),
             ServingRequest::Digests(paths) => return Ok(ServingAnswer::Digests(self.digests(paths).await)),
@@ -112,8 +115,13 @@ impl LocalNode {
         settings.users = image.users;
         (settings.metadata_end, settings.next_producer_id) = (image.end, image.next_producer_id);
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
-        settings.log_end =
-            blocking(move || Ok::<_, Error>(dirs.iter().find_map(|dir| metadata::log_end(&dir.path)))).await?;
+        let end = move || RestingLog::end_of(RestingLog::find(dirs.iter().map(|dir| dir.path.as_path()))?.as_ref());
+        settings.log_end = blocking(end).await.ok();
         Ok(settings)
     }
+}
+
+fn resting_log(dirs: &[DirSpec]) -> Result<RestingLog, Error> {
+    let log = RestingLog::find(dirs.iter().map(|dir| dir.path.as_path()))?;
+    log.ok_or_else(|| Error::Damaged("the node has no metadata log".to_owned()))
 }

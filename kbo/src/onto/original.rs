@@ -44,7 +44,7 @@ pub(super) struct MetadataLog {
     /// Those under which brokers have registered, with the names of the listeners.
     pub(super) brokers: BTreeSet<(i32, Endpoint, String)>,
     /// The brokers that lead a partition with followers, in a log that can win the first election. A cluster that was
-    /// stopped in order has none.
+    /// stopped in order has none, and nor has an instant backup, whose restore fences them.
     pub(super) leaders: BTreeSet<i32>,
 }
 
@@ -91,7 +91,9 @@ impl Contents {
                 leaders.push(((image.epoch, image.end), leaders_in(&image)));
             }
         }
-        contents.log.leaders = electable(&leaders);
+        if manifest.consistency.is_cold() {
+            contents.log.leaders = electable(&leaders);
+        }
         Ok(contents)
     }
 }

@@ -1,8 +1,8 @@
 //! Host names of the original that the copy cannot do without. In its containers they lead to its own nodes.
 //!
-//! kbo does not edit the metadata log. That has the addresses of a dynamic quorum's voters, and those of the brokers.
+//! kbo changes no address in the metadata log. That has the addresses of a dynamic quorum's voters, and those of the brokers.
 //!
-//! The voters find each other under their old names, and then announce their new addresses. In an instant or unclean backup the original's
+//! The voters find each other under their old names, and then announce their new addresses. In an unclean backup the original's
 //! brokers still lead the partitions, and the clone's would fetch from them. Separate controllers therefore start alone, until they have
 //! fenced those brokers. Combined nodes cannot wait for that, so the brokers' names are redirected too.
 
@@ -137,5 +137,5 @@ fn of_leader(id: i32, (host, port): &Endpoint, why: &str) -> Finding {
          so the clone could fetch records from the original",
         shown(host, Some(*port))
     );
-    Finding::refusal(text).hint("use a backup of the stopped cluster: kbo backup --cold")
+    Finding::refusal(text).hint("use an instant backup, or one for which all nodes have stopped cleanly")
 }

@@ -1,5 +1,6 @@
 //! Makes a copy by ordinary runs of its own cluster, each under its lock and with its journal.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,8 +64,10 @@ impl OntoPlan {
         }
         let runs = restored.start().await?;
         if let Some(served) = runs.iter().rev().find_map(|run| run.served.as_ref()) {
-            let holds: Vec<_> = runs.iter().flat_map(|run| run.holds.clone()).collect();
-            verdict = served.verdict(&verdict, &holds);
+            // A later run extends the hold of an earlier one.
+            let holds = runs.iter().flat_map(|run| &run.holds);
+            let holds = BTreeMap::from_iter(holds.map(|hold| (&hold.topic, hold.clone())));
+            verdict = served.verdict(&verdict, &Vec::from_iter(holds.into_values()));
         }
         let attention: Vec<String> = runs.iter().flat_map(|run| run.attention.clone()).collect();
         let (outcome, verdict) = match attention.first() {

@@ -1,7 +1,9 @@
 //! Instant backups under load. No node restarts, clients notice only one slow answer, and a restore has everything
 //! that was acknowledged before the backup.
 
-use anyhow::{Context, Result, bail};
+use std::fs;
+
+use anyhow::{Context, Result, bail, ensure};
 
 use super::kbo::Kbo;
 use super::world::text;
@@ -20,6 +22,12 @@ pub(super) const DOCKER_CASES: &[Case] = &[
         "an_instant_backup_has_every_acknowledged_record_and_transaction_exactly_once",
         crate::instant::sample,
     )
+    .long(),
+    Case::new(
+        "a_controller_that_was_behind_is_restored_with_the_metadata_of_the_others",
+        behind,
+    )
+    .replicated()
     .long(),
     Case::new("a_frozen_broker_thaws_although_kbo_and_its_helper_are_killed", killed).long(),
     Case::new(
@@ -87,6 +95,34 @@ fn under_load(world: &mut World, kbo: &Kbo) -> Result<()> {
         bail!("{acked} records were acknowledged before the backup, {written} in total; {restored} were restored");
     }
     Ok(())
+}
+
+/// The quorum's leader is stopped before the backup, so the others have a later epoch.
+fn behind(world: &mut World) -> Result<()> {
+    let digest = world.seeded()?;
+    let (lab, kbo) = (&world.lab, &world.kbo);
+    let quorum = lab.client_run(["quorum"])?;
+    let leader = lab.nodes().iter().find(|node| quorum["leader"] == node.id);
+    let leader = &leader.context("the quorum has no leader")?.name;
+    kbo.json(&["stop", leader])?;
+    lab.client_run(["create", "--topic", "later", "--replication", "2"])?;
+    let id = text(&kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")?;
+    kbo.json(&["stop"])?;
+    kbo.json(&["restore", &id, "--yes"])?;
+    let mut logs = vec![];
+    for node in lab.nodes().iter().filter(|node| node.role.is_controller()) {
+        let log = lab
+            .data_path(&node.name)?
+            .join(format!("__cluster_metadata-0/{:020}.log", 0));
+        logs.push(fs::read(&log).with_context(|| format!("cannot read {}", log.display()))?);
+    }
+    ensure!(
+        logs.iter().all(|log| *log == logs[0]),
+        "the controllers' metadata logs differ"
+    );
+    kbo.expect(0, &["start"])?.says("restored and served")?;
+    lab.client_run(["delete", "--topic", "later"])?;
+    data::unchanged(lab, &digest)
 }
 
 fn killed(world: &mut World) -> Result<()> {

@@ -22,6 +22,12 @@ pub(super) const CASES: &[Case] = &[
     )
     .long(),
     Case::new(
+        "a_copy_of_an_instant_backup_of_combined_nodes_with_addresses_never_talks_to_them",
+        combined,
+    )
+    .replicated()
+    .long(),
+    Case::new(
         "a_copy_of_a_dynamic_quorum_is_refused_with_addresses_and_runs_with_names",
         dynamic,
     )
@@ -69,8 +75,6 @@ fn instant(world: &mut World) -> Result<()> {
     let id = text(&kbo.json(&["backup", "--instant"])?, "id")?;
     let copy = Beside::like_the_lab(lab)?;
     let restore = ["restore", &id, "--onto", &copy.file(), "--new-cluster-id", "--yes"];
-    kbo.expect(0, &[&restore[..], &["--dry-run"]].concat())?
-        .says("wait until they have fenced the original's brokers")?;
     let made = never_talk(lab, &side(lab), &copy.side(), || kbo.json(&restore))?;
     data::same(&digest, &data::digest_by(|args| copy.client(args))?)?;
     // It is an ordinary cluster from now on.
@@ -102,7 +106,18 @@ fn instant(world: &mut World) -> Result<()> {
     data::same(&digest, &data::digest_by(on_ports)?)
 }
 
-/// The metadata log of an instant backup has the original's voters and its leading brokers.
+/// The backup has the original's brokers as leaders, and no name could lead to the clone's instead.
+fn combined(world: &mut World) -> Result<()> {
+    let digest = world.seeded()?;
+    let (lab, kbo) = (&world.lab, &world.kbo);
+    let id = text(&kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")?;
+    let copy = Beside::like_the_lab(lab)?;
+    let restore = ["restore", &id, "--onto", &copy.file(), "--yes"];
+    never_talk(lab, &side(lab), &copy.side(), || kbo.json(&restore))?;
+    data::same(&digest, &data::digest_by(|args| copy.client(args))?)
+}
+
+/// The metadata log has the original's voters.
 fn dynamic(world: &mut World) -> Result<()> {
     let lab = &world.lab;
     let original = Beside::new(lab, "kbo-named", &[Role::Combined; 3], 111)?;
@@ -118,21 +133,13 @@ fn dynamic(world: &mut World) -> Result<()> {
     let copy = Beside::new(lab, "kbo-copy", &[Role::Combined; 3], 121)?;
     let restore = ["restore", "latest", "--onto", &copy.file(), "--yes"];
     copy.configure(&copy.volumes_of(&original.dir()), Beside::in_the_lab)?;
-    let (of_voters, of_leaders) = (
-        "would join the original's quorum",
-        "could fetch records from the original",
-    );
     kbo.json(&["backup", "--instant"])?;
-    kbo.expect(3, &restore)?.says(of_voters)?.says(of_leaders)?;
+    kbo.expect(3, &restore)?.says("would join the original's quorum")?;
 
-    // The ways out that the refusals name.
-    kbo.json(&["backup", "--cold"])?;
-    if kbo.expect(3, &restore)?.tells(of_leaders) {
-        bail!("brokers still lead in a backup of the stopped cluster");
-    }
+    // The way out that the refusal names.
     define(lab, &original, |node| &node.name)?;
     kbo.json(&["restart", "--rolling"])?;
-    kbo.json(&["backup", "--instant"])?;
+    kbo.json(&["backup", "--instant", "--wait", "15"])?;
     never_talk(lab, &original.side(), &copy.side(), || {
         kbo.json(&restore)?;
         data::same(&digest, &copy.client(&["digest", "--topic", "plain"])?)?;

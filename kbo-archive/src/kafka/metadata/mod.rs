@@ -4,7 +4,7 @@
 //! records. A node's own copy says what the node should hold at that moment. The records and fields were taken from Kafka
 //! 4.1 (JSON schemas and `MetadataRecordSerde`) and tested on files of a real 4.1.1.
 
-mod counter;
+mod amend;
 mod live;
 mod log;
 mod moves;
@@ -23,7 +23,7 @@ use kbo_core::ports::serving::FeatureRanges;
 use kbo_core::topics::{Acl, Assigned, Metadata, TopicMetadata};
 
 #[doc(hidden)]
-pub use counter::{append_producer_ids, log_end};
+pub use amend::RestingLog;
 pub use live::read_in;
 pub use log::{Part, read};
 pub(crate) use log::{covered, gap, read_files};

@@ -63,6 +63,7 @@ impl<'a> Collector<'a> {
     pub(crate) fn empty_report() -> SnapshotReport {
         SnapshotReport {
             replication: None,
+            compacting: Vec::new(),
             linked_files: 0,
             linked_bytes: 0,
             copied_files: 0,

@@ -9,6 +9,7 @@
 //! The clean-shutdown marker is left out. So Kafka recovers from such a snapshot as if all its processes had crashed at
 //! that instant: what they had written is there.
 
+mod starts;
 mod tail;
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,6 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::SnapshotReport;
+use kbo_core::ports::topics::PartitionName;
 
 use super::capture::{Collector, entry};
 use super::index::{self, Check, Entry, Kind, Layout, LinkPart};
@@ -26,8 +28,11 @@ use super::sorter::Sorter;
 use crate::disk::regular::open_unlinked as open;
 use crate::disk::tree::{self, DirEntry, is_gone};
 use crate::error::{At, Error};
+use crate::kafka::checkpoint::Offsets;
+use crate::kafka::epochs::Epochs;
 use crate::kafka::rules::{self, AtAnInstant, CLEAN_SHUTDOWN, DirClass, Rule};
 use crate::node::work::{self, DirSpec, Place};
+use starts::STARTS;
 use tail::Certain;
 
 /// Filesystems take timestamps from the kernel's clock, which ticks a few hundred times a second. A directory that has
@@ -47,6 +52,8 @@ const EPOCHS: &str = "leader-epoch-checkpoint";
 pub struct Fence {
     run: RunId,
     dirs: Vec<LogDir>,
+    /// The first offsets that the broker has told.
+    told: BTreeMap<PartitionName, i64>,
 }
 
 /// Whether Kafka may change files in the meantime.
@@ -69,7 +76,11 @@ impl Fence {
             .iter()
             .map(|spec| LogDir::new(run, spec))
             .collect::<Result<_, _>>()?;
-        let mut fence = Self { run: run.clone(), dirs };
+        let mut fence = Self {
+            run: run.clone(),
+            dirs,
+            told: BTreeMap::new(),
+        };
         // A pass takes long enough for Kafka to change files in the meantime. Each one that follows has less to do.
         for pass in 0..PASSES {
             let mut listed = 0;
@@ -114,7 +125,8 @@ impl Fence {
     pub fn keep(self) -> Result<SnapshotReport, Error> {
         let mut total = Collector::empty_report();
         let specs: Vec<DirSpec> = self.dirs.iter().map(|dir| dir.spec.clone()).collect();
-        for dir in self.dirs {
+        for mut dir in self.dirs {
+            dir.raise_starts(&self.told)?;
             super::merge(&mut total, dir.keep(&self.run)?);
         }
         total.replication = super::completeness::image_in(&self.run, &specs).map(|image| image.replication());
@@ -132,6 +144,8 @@ struct LogDir {
     replicas: BTreeMap<String, Replica>,
     /// The log dir itself and the files directly in it, as of the freeze.
     top: Vec<Entry>,
+    /// Its checkpoint of first offsets, as of the freeze.
+    starts: Option<Offsets>,
     /// Whether its Kafka was not frozen, but had ended.
     is_stopped: bool,
     warnings: Vec<String>,
@@ -147,6 +161,10 @@ struct Replica {
     last: Option<usize>,
     /// The latest leader epoch in the replica's checkpoint.
     epoch: Option<i32>,
+    /// The offset at which that checkpoint begins.
+    epochs_from: Option<i64>,
+    /// The base offset of the first segment.
+    base: Option<i64>,
 }
 
 impl LogDir {
@@ -162,6 +180,7 @@ impl LogDir {
             replicas: BTreeMap::new(),
             is_stopped: false,
             top: Vec::new(),
+            starts: None,
             warnings: Vec::new(),
         })
     }
@@ -188,6 +207,13 @@ impl LogDir {
                 if kafka == Kafka::Frozen && name != CLEAN_SHUTDOWN && rules::top_level(name) != Rule::Skip {
                     let kind = self.copy(name, &found.meta)?.ok_or_else(|| self.foreign(name))?;
                     self.top.push(entry(name, &found.meta, kind));
+                    if name == STARTS {
+                        self.starts = self.read(name).and_then(|text| match text.as_str() {
+                            // Kafka creates the file a minute before it first writes it.
+                            "" => Some(Offsets::default()),
+                            text => Offsets::parse(text).ok(),
+                        });
+                    }
                 }
                 continue;
             }
@@ -249,6 +275,8 @@ impl LogDir {
             entries: vec![entry(name, &found.meta, Kind::Dir)],
             last: None,
             epoch: None,
+            epochs_from: None,
+            base: None,
         };
         let inside = match tree::list(&dir) {
             Err(error) if is_gone(&error) && kafka == Kafka::Running => return Ok(replica),
@@ -256,10 +284,9 @@ impl LogDir {
         };
         let linked = before.map(Replica::into_links).unwrap_or_default();
         let bases = inside.iter().filter_map(|file| rules::segment_file(file.text()?));
-        let last = bases
-            .filter(|(_, extension)| *extension == "log")
-            .map(|(base, _)| base)
-            .max();
+        let bases = bases.filter(|(_, extension)| *extension == "log").map(|(base, _)| base);
+        replica.base = bases.clone().min();
+        let last = bases.max();
         // Every start of Kafka rewrites all indexes of the metadata log, so they would have changed before they are
         // archived.
         let indexed = last.filter(|_| rules::dir_class(name) != DirClass::Metadata);
@@ -297,8 +324,12 @@ impl LogDir {
                 continue;
             };
             if file_name == EPOCHS {
-                let text = crate::disk::regular::read_to_string(&self.place.live.join(&path), 1 << 20);
-                replica.epoch = text.ok().and_then(|text| last_epoch(&text));
+                let epochs = self
+                    .read(&path)
+                    .and_then(|text| Epochs::parse(&text).ok())
+                    .unwrap_or_default();
+                replica.epoch = epochs.last().map(|(epoch, _)| epoch);
+                replica.epochs_from = epochs.first().map(|(_, offset)| offset);
             }
             if records && segment.map(|(base, _)| base) == last {
                 replica.last = Some(replica.entries.len());
@@ -306,6 +337,11 @@ impl LogDir {
             replica.entries.push(entry(&path, &file.meta, kind));
         }
         Ok(replica)
+    }
+
+    /// The text of a checkpoint.
+    fn read(&self, path: &str) -> Option<String> {
+        crate::disk::regular::read_to_string(&self.place.live.join(path), 32 << 20).ok()
     }
 
     /// Copies a small file; `None` if it is gone.
@@ -364,7 +400,12 @@ impl LogDir {
         let mut entries = std::mem::take(&mut self.top);
         // As Kafka has them now: what is below one of these is never truncated.
         let high_watermarks = super::read_high_watermarks(&self.place.live, &mut vec![])?;
+        let mut report = Collector::empty_report();
         for (name, mut replica) in std::mem::take(&mut self.replicas) {
+            // Those of a stopped Kafka would be in the next snapshot too.
+            if !self.is_stopped && replica.entries.iter().any(|entry| entry.path.ends_with(".swap")) {
+                report.compacting.push(name.clone());
+            }
             self.seal(&mut replica, Certain::of(&name, high_watermarks.as_ref()))?;
             entries.extend(replica.entries);
         }
@@ -374,7 +415,6 @@ impl LogDir {
                 link.take_if(|link| link.len == 0);
             }
         }
-        let mut report = Collector::empty_report();
         for entry in &entries {
             match &entry.kind {
                 Kind::File {
@@ -444,10 +484,4 @@ fn stamp(dir: &Metadata, now: SystemTime) -> Option<(i64, i64)> {
     // A time in the future is useless.
     let age = now.duration_since(changed).ok()?;
     (age > tick).then_some((dir.mtime(), dir.mtime_nsec()))
-}
-
-/// Reads the last epoch from a `leader-epoch-checkpoint`: `0`, a count, then lines of `epoch offset`.
-fn last_epoch(text: &str) -> Option<i32> {
-    let last = text.lines().skip(2).filter(|line| !line.trim().is_empty()).last()?;
-    last.split_whitespace().next()?.parse().ok()
 }

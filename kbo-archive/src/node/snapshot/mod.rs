@@ -242,6 +242,7 @@ pub fn merge(total: &mut SnapshotReport, report: SnapshotReport) {
     total.copied_files += report.copied_files;
     total.copied_bytes += report.copied_bytes;
     total.replication = total.replication.take().or(report.replication);
+    total.compacting.extend(report.compacting);
     for warning in report.warnings {
         if !total.warnings.contains(&warning) {
             total.warnings.push(warning);

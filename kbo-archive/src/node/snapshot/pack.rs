@@ -34,7 +34,7 @@ impl Pack {
     /// length that was read.
     pub(crate) fn append(
         &mut self,
-        source: &File,
+        source: impl Read,
         limit: u64,
         source_path: &std::path::Path,
     ) -> Result<PackPart, Error> {

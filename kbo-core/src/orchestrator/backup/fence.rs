@@ -4,6 +4,7 @@
 //! something that is on no disk. What the nodes capture then is one consistent state of the cluster, whatever their
 //! clocks say.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -35,6 +36,9 @@ type Answer = (Result<FenceReport, NodeError>, Timestamp);
 /// Result of one attempt.
 enum Fenced {
     Proven(FenceProof),
+    /// The same, but compaction was exchanging the segments of these partitions. Only Kafka's recovery can complete that, so they can be
+    /// neither branched nor restored alone.
+    Compacting(FenceProof, Vec<String>),
     /// The nodes may not all have been frozen at the same time, or a follower has truncated a log since.
     Void(String),
     /// A companion's changes did not fit into the freeze.
@@ -73,11 +77,16 @@ impl Backup<'_> {
             let fenced = self.attempt().await?;
             let has_overrun = matches!(fenced, Fenced::Overrun(_));
             let (why, hint) = match fenced {
-                Fenced::Proven(proof) => {
-                    self.tell_who_went_down(&proof);
-                    self.state().fence = Some(proof);
-                    return Ok(StepOutcome::Done);
+                Fenced::Proven(proof) => return Ok(self.accept(proof)),
+                // It is still better than no backup.
+                Fenced::Compacting(proof, partitions) if attempt == TRIES => {
+                    self.run.warn(format!(
+                        "Kafka was compacting {} during the last of {TRIES} freezes, so this backup can be restored only as a whole; take another one for `kbo branch` or `kbo restore --topic`",
+                        some_of(&partitions)
+                    ));
+                    return Ok(self.accept(proof));
                 }
+                Fenced::Compacting(_, partitions) => (format!("Kafka was compacting {}", some_of(&partitions)), ""),
                 Fenced::Void(why) => (
                     why,
                     "a busy node or companion is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
@@ -112,6 +121,12 @@ impl Backup<'_> {
         }
     }
 
+    fn accept(&self, proof: FenceProof) -> StepOutcome {
+        self.tell_who_went_down(&proof);
+        self.state().fence = Some(proof);
+        StepOutcome::Done
+    }
+
     /// Waits out the rest after a freeze that has led to no backup. The next run learns of earlier freezes only from
     /// their backups, and is kept out by the lock until this one ends. An operator who interrupts does not wait.
     pub(crate) async fn rest_after_failure(&self) {
@@ -131,16 +146,25 @@ impl Backup<'_> {
 
     /// Freezes the nodes, makes snapshots of what they have captured, and judges the state that is in them.
     async fn attempt(&self) -> Result<Fenced, StepError> {
-        let fenced = self.freeze_all().await?;
-        if !matches!(fenced, Fenced::Proven(_)) {
-            return Ok(fenced);
-        }
+        let proof = match self.freeze_all().await? {
+            Fenced::Proven(proof) => proof,
+            other => return Ok(other),
+        };
         match self.keep_taken().await {
-            Ok(()) => Ok(self.judge_replicas().unwrap_or(fenced)),
+            Ok(()) => Ok(self.judge_replicas().unwrap_or_else(|| self.judge_compaction(proof))),
             // A follower has truncated a log before its end could be copied.
             Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => Ok(Fenced::Void(error.to_string())),
             Err(error) => Err(error),
         }
+    }
+
+    fn judge_compaction(&self, proof: FenceProof) -> Fenced {
+        let state = self.state();
+        let partitions = BTreeSet::from_iter(state.snapshots.values().flat_map(|one| &one.compacting));
+        if partitions.is_empty() {
+            return Fenced::Proven(proof);
+        }
+        Fenced::Compacting(proof, partitions.into_iter().cloned().collect())
     }
 
     /// Replicas may have fallen behind since preflight. What counts is the longest metadata log in the snapshots, because a

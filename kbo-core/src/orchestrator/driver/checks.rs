@@ -18,6 +18,10 @@ impl Run<'_> {
             Check::RecallRestore => self.restore().recall(),
             Check::ReadProducerIds => self.restore().read_producer_ids().await,
             Check::ReadRestored => self.restore().read_restored().await,
+            Check::AmendMetadata => {
+                let amended = self.restore().amend_metadata().await;
+                amended.map_err(|error| self.fail("amend the restored metadata", None, &error))?;
+            }
             Check::StoppedStayDown | Check::CompanionsStayDown => self.window().all_stay_down().await?,
             Check::NoNewBroker => self.window().no_broker_has_come_up().await?,
             Check::QuorumSurvives => self.window().quorum_survives(&steps[0]).await?,

@@ -32,7 +32,6 @@ impl Run<'_> {
                 Ok(outcome)
             }
             Step::Start { node } => {
-                Box::pin(self.restore().append_producer_ids(node)).await;
                 let outcome = self.start(node).await?;
                 if let Some(companion) = self.o.cluster.companion(node) {
                     Box::pin(self.await_companion(companion)).await?;

@@ -44,15 +44,13 @@ impl Restore<'_> {
     async fn wake(&self, node: &NodeName) -> Result<(), String> {
         let (request, from) = (TopicsRequest::Admin(Admin::WakeCoordinators), self.o.clock.monotonic());
         let transport = self.o.transport(node).map_err(|error| error.to_string())?;
-        // Kafka starts on an instant backup as after a crash, where this is most likely.
-        let is_as_crashed = self.plan.topics.is_none()
-            && (self.facts.source.as_ref()).is_some_and(|backup| !backup.consistency.is_cold());
         let mut told = None;
         loop {
             let why = match transport.topics(&request).await {
                 Ok(TopicsAnswer::NotYet(why)) => why,
                 Ok(_) => return Ok(()),
-                Err(error) if is_as_crashed => return Err(error.to_string()),
+                // After a crash this is most likely.
+                Err(error) if self.is_as_crashed() => return Err(error.to_string()),
                 // Such as for lack of ACLs, which nothing else in this run may need.
                 Err(error) => {
                     tracing::info!("{node}: its group coordinators are not checked: {error}");

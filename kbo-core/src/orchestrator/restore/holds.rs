@@ -124,8 +124,25 @@ impl Orchestrator {
 }
 
 impl Restore<'_> {
-    /// Holds the topics that need it and are not held yet. At the controllers that is in time. The brokers are the second chance, and
-    /// know their defaults for certain.
+    /// The holds that the restored topics need by now, and that this run has not made.
+    pub(super) fn due_holds(&self) -> Vec<Hold> {
+        let (expectation, settings) = (self.expectation(), self.state().settings.clone());
+        let aging = expectation.aging(self.o.clock.now(), settings.defaults);
+        // Somebody may have changed a topic since the restore. A hold is extended by the time that the nodes have been down.
+        let is_as_restored = |name: &String| {
+            let restored = expectation.topics.get(name).and_then(|topic| topic.retention_ms);
+            self.run.is_restore()
+                || self.facts.serving.holds.iter().any(|hold| hold.topic == *name)
+                || (settings.retentions.as_ref()).is_none_or(|now| now.get(name).copied() == restored)
+        };
+        let mut holds = expectation.needed(&aging);
+        let held = self.state().held.clone();
+        holds.retain(|hold| is_as_restored(&hold.topic) && held.iter().all(|made| made.topic != hold.topic));
+        holds
+    }
+
+    /// Asks Kafka for the holds that are not in the restored metadata. At the controllers that is in time, unless they are brokers too. The
+    /// brokers are the second chance, and know their defaults for certain.
     pub(super) async fn hold(&self, at: Recipient) {
         if self.planned_serving().is_none_or(|planned| planned.lets_expire) {
             // The restored settings may have holds of their own.
@@ -134,16 +151,7 @@ impl Restore<'_> {
         if at == Recipient::Broker {
             self.learn_defaults().await;
         }
-        let (expectation, settings) = (self.expectation(), self.state().settings.clone());
-        let aging = expectation.aging(self.o.clock.now(), settings.defaults);
-        // An earlier start may have held the topic, or somebody has changed it since the restore.
-        let is_as_restored = |name: &String| {
-            let restored = expectation.topics.get(name).and_then(|topic| topic.retention_ms);
-            (settings.retentions.as_ref()).is_none_or(|now| self.run.is_restore() || now.get(name).copied() == restored)
-        };
-        let mut holds = expectation.needed(&aging);
-        let held = self.state().held.clone();
-        holds.retain(|hold| is_as_restored(&hold.topic) && held.iter().all(|made| made.topic != hold.topic));
+        let (expectation, mut holds) = (self.expectation(), self.due_holds());
         self.remember(&[&expectation.holds[..], &holds].concat()).await;
         let failed = self
             .o
@@ -152,6 +160,7 @@ impl Restore<'_> {
         holds.retain(|hold| !failed.contains_key(&hold.topic));
         self.state().held.extend(holds);
         if let (Recipient::Broker, Some(why)) = (at, failed.values().next()) {
+            let aging = expectation.aging(self.o.clock.now(), self.state().settings.defaults);
             let topics = failed.keys().filter_map(|name| expectation.topics.get_key_value(name));
             let losses: Vec<String> = topics.map(|(name, topic)| aging.loss(name, topic)).collect();
             self.run.attend(format!(

@@ -2,8 +2,10 @@
 //!
 //! Done means served: after a restore, a run compares the cluster with the backup, holds retention, and moves the producer ids.
 //! Files in the right place are not enough: Kafka can drop a log without an error, delete restored records as expired, or issue a producer
-//! id twice. The modules `proof`, `holds`, `groups`, `producers` and `coordinators` each see to one such danger.
+//! id twice. The modules `proof`, `holds`, `groups`, `producers` and `coordinators` each see to one such danger, and
+//! `amendment` tells Kafka before its start what cannot wait.
 
+mod amendment;
 mod bases;
 mod companions;
 mod coordinators;
@@ -37,7 +39,7 @@ use crate::plan::{PlannedServing, Step, TopicTask};
 use crate::planted::{self, Mistake};
 use crate::ports::data::reuse::Traffic;
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
-use crate::ports::serving::{FeatureRanges, Recipient, ServingAnswer, ServingRequest};
+use crate::ports::serving::{FeatureRanges, LogEnd, Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Purpose;
 use crate::report::chain;
 use crate::served::{Expectation, Served};
@@ -60,7 +62,7 @@ pub type IndexReader = fn(&str) -> Result<Holdings, String>;
 pub(crate) struct ServingFacts {
     options: ServingOptions,
     settings: ClusterSettings,
-    /// For a backup: the holds in force.
+    /// For a backup, and for the start after a restore: the holds in force.
     pub(super) holds: Vec<Hold>,
     /// For single topics: whether the cluster has a topic id of the backup.
     pub(super) is_same_history: bool,
@@ -131,8 +133,8 @@ struct ClusterSettings {
     /// `retention.ms` of the topics that have their own; `None` if no node has answered.
     retentions: Option<BTreeMap<String, i64>>,
     next_producer_id: i64,
-    /// Where the latest metadata log ends, if that of every node is known.
-    log_end: Option<crate::ports::serving::LogEnd>,
+    /// Where the metadata logs end, as far as that is known.
+    log_ends: BTreeMap<NodeName, LogEnd>,
     supported: BTreeMap<NodeName, FeatureRanges>,
     /// The SCRAM users in the latest metadata log.
     users: BTreeMap<String, BTreeMap<String, String>>,
@@ -154,7 +156,9 @@ impl Orchestrator {
         let known: Vec<_> = known.collect();
         let brokers = known.iter().filter(|(node, _)| node.role.is_broker());
         let all = known.iter().map(|(_, settings)| settings);
-        let ends = all.clone().filter_map(|one| one.log_end);
+        let ends = known
+            .iter()
+            .filter_map(|(node, one)| Some((node.name.clone(), one.log_end?)));
         let latest = all.clone().max_by_key(|one| one.metadata_end);
         ClusterSettings {
             supported: known
@@ -163,10 +167,7 @@ impl Orchestrator {
                 .collect(),
             users: latest.map(|one| one.users.clone()).unwrap_or_default(),
             has_authorizer: all.clone().any(|one| one.has_authorizer),
-            log_end: ends
-                .clone()
-                .max()
-                .filter(|_| ends.count() == self.cluster.start_order().len()),
+            log_ends: ends.collect(),
             defaults: Defaults::of(brokers.map(|(_, settings)| &settings.defaults)),
             next_producer_id: all.clone().map(|one| one.next_producer_id).max().unwrap_or(0),
             retentions: latest.map(|one| one.retentions.clone()),

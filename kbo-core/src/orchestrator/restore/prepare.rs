@@ -177,8 +177,7 @@ impl Orchestrator {
 fn recovery(manifest: &Manifest, datasets: &[Dataset]) -> Option<String> {
     let is_instant = manifest.consistency.fence().is_some() && datasets.contains(&Dataset::Data);
     is_instant.then(|| {
-        "this is an instant backup: each broker first recovers its last segments, as after a crash, and registers when its old session has \
-         ended (about 10 s). DUPLICATE_BROKER_REGISTRATION and UNCLEAN elections in its log are expected"
+        "this is an instant backup: each broker first recovers its last segments, as after a crash. UNCLEAN elections in its log are expected"
             .to_owned()
     })
 }

@@ -5,18 +5,17 @@
 //! has used. It asks the controller for blocks of ids, or failing that the brokers for single ids. A restore of topics does so only where
 //! it is needed, as after a reformat, and is refused if it cannot.
 //!
-//! A reset with a long way to go, and every whole restore under an authorizer, instead appends a record with the new value to the restored
-//! metadata log, on those controllers whose log is the latest of all nodes. That has no effect if they elect one without the record, and is
-//! not done if a node's log ends with an empty segment or a torn batch. kbo then asks for every block.
+//! A reset with a long way to go, a restore that starts no node, and every whole restore under an authorizer instead
+//! [write the new value](super::amendment) into the restored metadata log. If that has no effect, kbo asks for every block.
 
 use futures_util::future::join_all;
 
 use super::{Restore, having};
-use crate::ids::NodeName;
 use crate::inventory::Node;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::{Plan, PlannedServing};
+use crate::planted::{self, Mistake};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Finding;
 
@@ -106,45 +105,23 @@ impl Restore<'_> {
         has_moved.then(|| self.producer_target())
     }
 
-    /// Before a controller starts on restored data: moves the counter in its files. A reset does so because the way from the backup's grows
-    /// with every reset, and any run if an authorizer may forbid the requests. [`Self::skip_producer_ids`] asks for one more block, and so
-    /// sees what Kafka has made of it, and does whatever is left.
-    pub(crate) async fn append_producer_ids(&self, name: &NodeName) {
-        let is_controller = self.o.cluster.node(name).is_some_and(|node| node.role.is_controller());
-        // The ends of the logs are known only if no node ran when they were read.
-        let were_down = self
-            .o
-            .cluster
-            .start_order()
-            .iter()
-            .all(|node| !self.facts.was_up(&node.name));
-        let is_at_rest = self.plan.restores_cluster() || were_down && self.planned_serving().is_some();
-        if !is_controller || !is_at_rest || self.run.is_undoing() || self.producer_floor() == 0 {
-            return;
+    /// The counter that the restored metadata get before a controller starts, if any. A reset needs that because the way from the backup's
+    /// grows with every reset, and any run if an authorizer may forbid the requests, or if the start `is_left_to_others`.
+    /// [`Self::skip_producer_ids`] asks for one more block, and so sees what Kafka has made of it, and does whatever is left.
+    pub(super) fn producer_ids_to_append(&self, is_left_to_others: bool) -> Option<i64> {
+        if self.producer_floor() == 0 || planted::is(Mistake::ProducerIdsStay) {
+            return None;
         }
-        let least = if self.facts.serving.settings.has_authorizer || self.state().settings.has_authorizer {
+        let has_authorizer = self.facts.serving.settings.has_authorizer || self.state().settings.has_authorizer;
+        let least = if has_authorizer || is_left_to_others {
             0
         } else if self.facts.serving.options.trusts_verified {
             FAR
         } else {
-            return;
+            return None;
         };
         let next = self.producer_target();
-        let end = {
-            let restored = &self.state().settings;
-            restored
-                .log_end
-                .filter(|_| next.saturating_sub(restored.next_producer_id) > least)
-        };
-        self.state().has_appended |= end.is_some();
-        if let Some(end) = end
-            && let Err(error) = self
-                .o
-                .ask_node(name, &ServingRequest::AppendProducerIds { end, next })
-                .await
-        {
-            tracing::info!("Kafka has to move its producer ids itself: {error}");
-        }
+        (next.saturating_sub(self.state().settings.next_producer_id) > least).then_some(next)
     }
 
     /// Moves the cluster's counter at the active controller.

@@ -22,12 +22,9 @@ use crate::served::Expectation;
 use crate::text::some_of;
 use crate::topics::Metadata;
 
-const START: &str = "start the nodes with `kbo start`, which holds retention before Kafka can delete anything";
+const START: &str = "start the nodes with `kbo start`, which gives the offsets a new period";
 
 const PERMISSION: &str = "give kbo's principal ALTER_CONFIGS on the topics, or read the records with `kbo cat`";
-
-/// Stands for the topics of data without an index, whose names show only after the stop. Only a permission on all topics covers it.
-const ANY_TOPIC: &str = "any-topic";
 
 /// Brokers that somebody else has started this long ago have made their checks of retention, and have had clients.
 const IN_USE: SignedDuration = SignedDuration::from_mins(15);
@@ -174,6 +171,8 @@ impl Orchestrator {
         prepared.facts.serving.backup = unproven.backup;
         prepared.facts.serving.options.expectation = Some(unproven.expectation);
         prepared.facts.serving.settings = self.cluster_settings().await;
+        let retentions = prepared.facts.serving.settings.retentions.as_ref();
+        prepared.facts.serving.holds = in_force(&restores.holds, |topic| retentions?.get(topic).copied());
         let note = format!(
             "the restore of run {} is unproven; nothing is undone if its proof fails",
             unproven.run
@@ -211,20 +210,22 @@ impl Orchestrator {
                     "leave out --let-expire to keep them",
                 ))
             } else if !has_quorum {
-                Some((
-                    "this run starts no cluster, and cannot hold retention".to_owned(),
-                    START,
-                ))
+                let text = format!(
+                    "this run starts no cluster: the offsets of {} may expire at Kafka's first check",
+                    some_of(&groups)
+                );
+                let finding = Finding::warning(text).hint(START);
+                prepared.findings.extend((!groups.is_empty()).then_some(finding));
+                None
             } else {
                 if prepared.facts.partitions.is_some() {
                     prepared
                         .findings
                         .extend(self.unrenewable(&up, expectation, &groups).await);
                 }
-                let values = holds
-                    .iter()
-                    .map(|hold| (hold.topic.clone(), Some(hold.held_ms)))
-                    .collect();
+                // The holds of a whole cluster go into its files, which needs no permission.
+                let requested = holds.iter().filter(|_| plan.topics.is_some());
+                let values = requested.map(|hold| (hold.topic.clone(), Some(hold.held_ms))).collect();
                 let denial = self.denial(&up, values).await;
                 denial.map(|why| (format!("kbo cannot hold retention ({why})"), PERMISSION))
             };
@@ -233,7 +234,7 @@ impl Orchestrator {
                     .iter()
                     .filter_map(|hold| expectation.topics.get_key_value(&hold.topic));
                 let mut losses: Vec<String> = topics.map(|(name, topic)| aging.loss(name, topic)).collect();
-                if !groups.is_empty() && (planned.lets_expire || !has_quorum) {
+                if !groups.is_empty() && planned.lets_expire {
                     losses.push(format!(
                         "the offsets of {} may expire at Kafka's first check",
                         some_of(&groups)
@@ -245,16 +246,6 @@ impl Orchestrator {
             if !planned.lets_expire {
                 (planned.holds, planned.renewed) = (holds, groups);
             }
-        } else if !has_quorum && !facts.options.starts_later {
-            let text = "this run starts no cluster, and cannot hold retention: records that have expired are lost within a minute of the start";
-            prepared.findings.push(Finding::warning(text).hint(START));
-        } else if !planned.lets_expire
-            && let Some(why) = self.denial(&up, vec![(ANY_TOPIC.to_owned(), None)]).await
-        {
-            let text = format!(
-                "kbo cannot hold the retention of every topic ({why}): records that have expired may be lost within a minute of the start"
-            );
-            prepared.findings.push(Finding::warning(text).hint(PERMISSION));
         }
         if prepared.plan.topics.is_none() {
             let plan = &mut prepared.plan;

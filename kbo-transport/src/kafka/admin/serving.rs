@@ -54,6 +54,10 @@ pub(in crate::kafka) fn serve(
         }
         ServingRequest::SkipProducerIds { floor, .. } => broker.issue_up_to(*floor).map(ServingAnswer::Skipped),
         ServingRequest::Topics(names) => broker.served(names).map(ServingAnswer::Topics),
+        ServingRequest::Starts(names) => broker.offsets(names, DEBUGGER, EARLIEST, false).map(|starts| {
+            let told = starts.into_iter().filter(|(_, (code, _))| *code == 0);
+            ServingAnswer::Starts(told.map(|(name, (_, start))| (name, start)).collect())
+        }),
         ServingRequest::Groups(names) => coordinated(names, |name| broker.group_state(name)),
         ServingRequest::Renew { groups, .. } => {
             let answer = coordinated(groups.keys(), |name| broker.renew(attempt, name, &groups[name]));

@@ -16,6 +16,11 @@ pub(super) const CASES: &[Case] = &[
         old,
     )
     .long(),
+    Case::new(
+        "nodes_that_docker_starts_on_a_restore_keep_its_old_records_and_serve_no_deleted_ones",
+        started_by_docker,
+    )
+    .long(),
     Case::new("no_producer_id_is_issued_twice_after_a_restore", producers),
     Case::new(
         "a_restore_that_kafka_does_not_serve_is_undone_or_called_unproven",
@@ -34,6 +39,19 @@ impl Scene {
         Ok(described["retention.ms"].as_str().and_then(|ms| ms.parse().ok()))
     }
 
+    /// Deletes the records before an offset.
+    fn trim(&mut self, topic: &str, offset: &str) -> Result<()> {
+        self.node
+            .client(&["trim", "--topic", topic, "--offset", offset])
+            .map(drop)
+    }
+
+    /// How often the broker was turned away, because its old session had not ended.
+    fn duplicate_registrations(&self) -> Result<usize> {
+        let log = self.node.docker(&["logs", &self.node.name])?;
+        Ok(log.matches("DUPLICATE_BROKER_REGISTRATION").count())
+    }
+
     /// Each of five idempotent producers writes its first record.
     fn five_producers(&mut self, topic: &str) -> Result<()> {
         (0..5).try_for_each(|_| self.produce(topic, 1))
@@ -44,18 +62,52 @@ fn held(scene: &mut Scene) -> Result<()> {
     scene.start()?;
     scene.create_topic("brief", &["retention.ms=60000"])?;
     scene.produce("brief", 100)?;
-    let backup = scene.back_up()?;
+    scene.trim("brief", "40")?;
+    let (backup, turned_away) = (scene.back_up()?, scene.duplicate_registrations()?);
     // A topic is held once the backup's age is a tenth of its retention.
     std::thread::sleep(Duration::from_secs(6));
     scene.kbo.expect(0, &["restore", &backup, "--yes"])?;
     scene.kbo.expect(0, &["status"])?.says("brief: retention.ms")?;
     let extended = scene.retention("brief")?;
     ensure!(extended >= Some(66_000), "the retention is {extended:?}");
-    scene.has_records("brief", 100)?;
+    scene.has_records("brief", 60)?;
+    ensure!(
+        scene.duplicate_registrations()? == turned_away,
+        "the broker has waited for its old session"
+    );
     scene.kbo.expect(0, &["release"])?;
     wait_until("brief has its original retention", WHOLE, || {
         Ok(scene.retention("brief")? == Some(60_000))
     })
+}
+
+fn started_by_docker(scene: &mut Scene) -> Result<()> {
+    scene.node.set("KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS", "1000");
+    scene.node.set("KAFKA_LOG_INITIAL_TASK_DELAY_MS", "1000");
+    scene.start()?;
+    for topic in ["emptied", "trimmed"] {
+        scene.create_topic(topic, &[])?;
+        scene.produce(topic, 100)?;
+    }
+    // A new epoch begins at offset 100, so the files alone do not prove that the records before it were deleted.
+    scene.kbo.expect(0, &["restart"])?;
+    scene.trim("emptied", "100")?;
+    scene.trim("trimmed", "40")?;
+    scene.create_topic("old", &["retention.ms=15000"])?;
+    scene.produce("old", 100)?;
+    let (backup, taken) = (scene.back_up()?, Instant::now());
+    scene.kbo.expect(0, &["stop"])?;
+    std::thread::sleep(Duration::from_secs(15).saturating_sub(taken.elapsed()));
+    scene.kbo.expect(0, &["restore", &backup, "--yes"])?;
+    scene.node.docker(&["start", &scene.node.name])?;
+    scene.node.client(&["ready", "--timeout", "120"])?;
+    std::thread::sleep(CHECKS / 3);
+    for (topic, records) in [("old", 100), ("trimmed", 60), ("emptied", 0)] {
+        scene.has_records(topic, records)?;
+    }
+    let read = scene.kbo.expect(0, &["cat", &backup, "emptied", "--format", "raw"])?;
+    ensure!(read.stdout.is_empty(), "kbo cat prints deleted records");
+    scene.kbo.expect(0, &["status"])?.says("old: retention.ms").map(drop)
 }
 
 fn old(scene: &mut Scene) -> Result<()> {
