@@ -121,6 +121,8 @@ pub struct Doubt {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Suspicion {
+    /// It has Kafka delete or reset something, perhaps long after the start. Other records survive that, so they do not end the doubt.
+    Deletion,
     /// It writes into files that may be segments.
     Overwrite,
     /// It removes or moves what may be records.
@@ -158,6 +160,7 @@ impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = &self.place;
         match self.suspicion {
+            Suspicion::Deletion => write!(f, "{place} may delete or reset something in Kafka"),
             Suspicion::Overwrite => write!(f, "{place} may overwrite records"),
             Suspicion::Removal => write!(f, "{place} may remove records"),
             Suspicion::Program => write!(f, "kbo cannot read {place}"),

@@ -121,10 +121,11 @@ impl LocalNode {
             return (reading.hazards, None);
         };
         let mut risk = StartRisk::new(doubt);
-        // A snapshot's links are the live files, wherever it lies.
+        // A snapshot's links are the live files, wherever it lies. And it is gone before a script that waits for Kafka deletes a topic.
         risk.is_exposed =
-            self.is_exposed(container) || of_unit.is_some() || risk.doubt.suspicion == Suspicion::Overwrite;
-        if let Some(tenure) = self.tenure(container).await
+            self.is_exposed(container) || of_unit.is_some() || risk.doubt.suspicion <= Suspicion::Overwrite;
+        if risk.doubt.suspicion != Suspicion::Deletion
+            && let Some(tenure) = self.tenure(container).await
             && of_unit.and_then(|unit| unit.edited) < Some(tenure.restarted)
             && self.last_edit(container, &reading.mounted) < Some(tenure.restarted)
         {

@@ -1,12 +1,13 @@
 //! Carries out the plan's safeguard. Every start of a run and of its undo passes [`Harm::clear_start`].
 //!
 //! A run that starts only some nodes in doubt is preceded by an instant backup. A cold backup of the whole cluster takes its place only if
-//! an instant one is impossible and no copy on the nodes would be safe. Either lacks what is written between it and the stop.
+//! an instant one is impossible, no copy on the nodes would be safe, and no producer can lose records by the stop. Either lacks what is written between it and the stop.
 
 use std::time::Duration;
 
 use super::Harm;
 use crate::cancel::Urgency;
+use crate::hazard::Suspicion;
 use crate::ids::{BackupId, NodeName};
 use crate::journal::{Entry, StepOutcome};
 use crate::machine::Phase;
@@ -230,6 +231,12 @@ impl Harm<'_> {
                 .is_some_and(|served| served.unproven.is_empty());
             // The next start could reach the data that the operator has asked to keep.
             return is_proven && !self.plan.keeps_previous();
+        }
+        // A script may wait for any time before it deletes a topic.
+        let doubted = self.plan.safeguard.doubted.iter();
+        let mut doubts = doubted.filter_map(|name| self.facts.node(name)?.doubt());
+        if doubts.any(|doubt| doubt.suspicion == Suspicion::Deletion) {
+            return false;
         }
         if self.state().has_seen_records {
             return true;

@@ -1,7 +1,9 @@
 //! Finds what keeps kbo from calling a start harmless.
 //!
-//! No reading of a script is complete, so this one knows only what is harmless: Kafka's own programs, the vendors' scripts, a list of
-//! system programs, and removals whose paths lie beside the log dirs. All else is a doubt.
+//! No reading of a script is complete, so this one knows only what is harmless: Kafka's own programs unless they delete or reset,
+//! the vendors' scripts, a list of system programs, and removals whose paths lie beside the log dirs. All else is a doubt.
+
+mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -170,6 +172,10 @@ impl Audit<'_> {
                 None if operands[0] == "pipefail" => self.file(&operands[1..], site, true),
                 None => self.file(&operands, site, true),
             },
+            "curl" | "wget" if tools::requests_deletion(arguments) => self.note(Suspicion::Deletion, name, site),
+            _ if is_kafkas(&words[at..], site) && tools::may_delete(&words[at..]) => {
+                self.note(Suspicion::Deletion, name, site);
+            }
             // A script of the user's may have a name like one of Kafka's.
             _ if !is_in_bin(path, self.working_dir()) => self.file(&words[at..], site, false),
             _ if is_storage_tool(name, arguments) => self.format(arguments, site),

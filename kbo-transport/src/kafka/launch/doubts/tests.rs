@@ -81,6 +81,41 @@ fn a_removal_that_may_meet_records_is_a_doubt() {
 }
 
 #[test]
+fn kafkas_own_tools_are_a_doubt_if_they_delete_or_reset() {
+    let scripts = [
+        "(sleep 10; /opt/kafka/bin/kafka-topics.sh --bootstrap-server k:9092 --delete --topic orders) &",
+        "kafka-topics --del --topic orders",
+        "for name in a b; do timeout 9 kafka-topics.sh --topic $name -delete; done",
+        "DO='--delete --if-exists'; kafka-topics.sh $DO --topic orders",
+        "topics() { kafka-topics.sh --bootstrap-server k:9092 \"$@\"; }; topics --delete --topic orders",
+        "kafka-topics.sh --list | xargs -n1 kafka-topics.sh --delete --topic",
+        "cd /opt/kafka/bin; ./kafka-delete-records.sh --offset-json-file /all.json",
+        "kafka-consumer-groups.sh --reset-offsets --to-latest --all-groups --execute",
+        "kafka-share-groups.sh --delete-offsets --group g --topic orders",
+        "kafka-streams-application-reset.sh --application-id app",
+        "kafka-configs.sh --alter --topic orders --add-config retention.ms=1",
+        "kafka-acls.sh --remove --force --topic orders",
+        "kafka-transactions.sh --bootstrap-server k:9092 abort --topic orders",
+        "kafka-leader-election.sh --election-type UNCLEAN --all-topic-partitions",
+        "kafka-run-class.sh org.apache.kafka.tools.TopicCommand --delete --topic orders",
+        "java -cp x org.apache.kafka.tools.DeleteRecordsCommand --offset-json-file /all.json",
+        "curl -XDELETE proxy/v3/clusters/c/topics/orders",
+        "truncate -s0 /tmp/logs/*/*; kafka-topics.sh --delete --topic orders",
+    ];
+    assert_all(&scripts, Some(Suspicion::Deletion));
+    let scripts = [
+        "kafka-topics.sh --create --if-not-exists --topic delete --config cleanup.policy=delete --config retention.ms=5",
+        "for name in $(cat /topics); do kafka-topics.sh --create --topic $name; done",
+        "until kafka-topics.sh --bootstrap-server $(hostname):9092 --list; do sleep 1; done",
+        "kafka-configs.sh --alter --entity-type users --entity-name a --add-config SCRAM-SHA-256=[password=b]",
+        "kafka-acls.sh --add --allow-principal User:a --operation Delete --topic orders",
+        "kafka-console-producer.sh --topic reset --property parse.key=true </seed.txt",
+        "kafka-server-start.sh /x.properties --override delete.topic.enable=true --override log.retention.hours=1",
+    ];
+    assert_all(&scripts, None);
+}
+
+#[test]
 fn a_program_that_cannot_be_read_is_a_doubt() {
     let scripts = [
         "$(echo rm) -rf /tmp/logs",
