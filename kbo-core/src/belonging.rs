@@ -95,6 +95,7 @@ mod tests {
             committed: created,
             window: None,
             consistency: Consistency::default(),
+            mode_chosen: false,
             caveats: vec![],
             damage: None,
             degraded: vec![],

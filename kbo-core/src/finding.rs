@@ -40,6 +40,10 @@ pub enum FindingKind {
     LostQuorum,
     /// kbo cannot log in to the node's Kafka, and could not after a restart either.
     NoLogin,
+    /// It speaks against an instant backup, and not against a cold one.
+    NoFreeze,
+    /// A stop could lose the records of producers that do not wait for all replicas.
+    AnonymousWrites,
 }
 
 /// A result of preflight.

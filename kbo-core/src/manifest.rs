@@ -100,6 +100,9 @@ pub struct Manifest {
     /// How the data of all nodes were brought to one consistent state.
     #[serde(default, skip_serializing_if = "Consistency::is_cold")]
     pub consistency: Consistency,
+    /// Whether kbo has chosen between a cold and an instant backup. The retention of both then applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mode_chosen: bool,
     /// Reasons why the backup guarantees less than usual; empty for a clean backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,

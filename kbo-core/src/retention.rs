@@ -13,8 +13,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::BackupId;
+use crate::machine::Operation;
 use crate::manifest::BackupKind;
-use crate::plan::Mode;
 use crate::ports::store::{Listed, Place};
 use crate::settings::Settings;
 use crate::text::{agreeing, counted};
@@ -81,11 +81,13 @@ impl Policies {
         }
     }
 
-    /// Each policy, with the backups that it governs.
+    /// Each policy, with the backups that it governs. A backup whose mode kbo has chosen counts as cold and as instant.
     fn groups(&self) -> impl Iterator<Item = (&Policy, impl Fn(&Candidate) -> bool + Copy)> {
         let is_apart = self.by_mode.is_some();
         let group = move |kind, is_instant| {
-            let governs = move |one: &Candidate| one.kind == kind && (is_apart && one.instant) == is_instant;
+            let governs = move |one: &Candidate| {
+                one.kind == kind && (is_apart && one.mode_chosen || (is_apart && one.instant) == is_instant)
+            };
             (self.of_mode(kind, is_instant), governs)
         };
         BackupKind::ALL
@@ -150,6 +152,8 @@ pub struct Candidate {
     pub unreadable: bool,
     /// Whether the cluster was frozen for it, and not stopped.
     pub instant: bool,
+    /// Whether kbo has chosen between the two.
+    pub mode_chosen: bool,
 }
 
 impl Candidate {
@@ -167,11 +171,12 @@ impl Candidate {
             undeletable: false,
             unreadable: listed.health.is_uncertain(),
             instant: manifest.is_some_and(|manifest| !manifest.consistency.is_cold()),
+            mode_chosen: manifest.is_some_and(|manifest| manifest.mode_chosen),
         }
     }
 
     /// The backup that a run is about to make.
-    pub(crate) fn planned(id: BackupId, kind: BackupKind, settings: &Settings) -> Self {
+    pub(crate) fn planned(id: BackupId, kind: BackupKind, operation: Operation, settings: &Settings) -> Self {
         Self {
             created: Some(id.time()),
             id,
@@ -186,7 +191,8 @@ impl Candidate {
             },
             undeletable: false,
             unreadable: false,
-            instant: kind != BackupKind::Config && settings.mode == Mode::Instant,
+            instant: operation == Operation::InstantBackup,
+            mode_chosen: settings.chooses_mode(kind),
         }
     }
 }
@@ -272,9 +278,10 @@ pub fn decide(now: Timestamp, policies: &Policies, candidates: &[Candidate]) -> 
         decision.reasons.retain(|reason| told.insert(reason.clone()));
         decision.keep = !decision.reasons.is_empty();
         if !decision.keep {
+            let own = policies.groups().filter(|(_, governs)| governs(candidate));
             decision
                 .reasons
-                .push(match policies.of_mode(candidate.kind, candidate.instant).days {
+                .push(match own.map(|(policy, _)| policy.days).max().unwrap_or(0) {
                     0 => "no rule keeps it".to_owned(),
                     limit => format!("older than {}", counted(limit, "day")),
                 });
@@ -353,7 +360,7 @@ pub fn doubt(
         .map(|kind| (Some(kind), true));
     let mut groups = [(None, false)].into_iter().chain(of_kinds).chain(of_cold);
     groups.find_map(|(kind, only_cold)| {
-        let is_of_it = |one: &Candidate| kind.is_none_or(|kind| kind == one.kind) && !(only_cold && one.instant);
+        let is_of_it = |one: &Candidate| kind.is_none_or(|kind| kind == one.kind) && !(only_cold && one.instant && !one.mode_chosen);
         let all = candidates.iter().filter(|one| is_of_it(one)).count();
         let going = going.iter().filter(|one| is_of_it(one));
         let beyond = going.clone().filter(|one| !is_explained(one)).count();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::floor::FreeFloor;
 use crate::ids::NodeName;
+use crate::manifest::BackupKind;
 use crate::plan::{Mode, Overlap};
 use crate::retention::Policies;
 
@@ -38,10 +39,12 @@ pub struct Settings {
     pub warn_free_percent: u8,
     /// Free space that every node must retain while archives are made.
     pub node_free_floor: FreeFloor,
-    /// How backups get consistent data.
-    pub mode: Mode,
-    /// Whether somebody has asked for cold backups. Otherwise a backup is an instant one where a stop would do harm.
+    /// The mode of backups that somebody has asked for. Without one kbo chooses, and stops Kafka only if that is harmless.
+    pub mode: Option<Mode>,
+    /// Asks for cold backups, whatever `mode` says.
     pub insists_on_cold: bool,
+    /// Whether a restore of topics may restart brokers although other topics could lose records.
+    pub allow_restart: bool,
     /// Whether to stop and start nodes although their set-up looks as if that did harm.
     pub trusts_restarts: bool,
     /// A node that was frozen for an instant backup thaws by itself after this time.
@@ -68,6 +71,18 @@ pub struct Settings {
     pub same_machine: BTreeSet<(NodeName, NodeName)>,
 }
 
+impl Settings {
+    /// The mode that was asked for in either way.
+    pub fn named_mode(&self) -> Option<Mode> {
+        self.insists_on_cold.then_some(Mode::Cold).or(self.mode)
+    }
+
+    /// Whether the mode of such a backup is left to kbo.
+    pub fn chooses_mode(&self, kind: BackupKind) -> bool {
+        kind != BackupKind::Config && self.named_mode().is_none()
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
@@ -84,8 +99,9 @@ impl Default for Settings {
             threads: 0,
             warn_free_percent: 20,
             node_free_floor: FreeFloor::Usual,
-            mode: Mode::Cold,
+            mode: None,
             insists_on_cold: false,
+            allow_restart: false,
             trusts_restarts: false,
             freeze_limit: Duration::from_millis(500),
             allow_unclean: false,

@@ -39,6 +39,8 @@ pub(super) struct World {
     pub(super) serving: super::Serving,
     /// `None` unless single topics are restored.
     pub(super) topics: Option<super::topics::Topics>,
+    /// The topics that get records without a producer id, each with the companion that writes them, if it is one.
+    pub(super) anonymous_producers: Vec<(String, Option<NodeName>)>,
     pub(super) violations: Vec<String>,
     /// Actions on the nodes, with their times.
     pub(super) deeds: Vec<(Duration, String)>,
@@ -102,6 +104,7 @@ impl FakeCluster {
             strange_voters: vec![],
             serving: super::Serving::default(),
             topics: None,
+            anonymous_producers: vec![],
             violations: vec![],
             deeds: vec![],
             settles_at: Duration::MAX,
@@ -243,6 +246,12 @@ impl FakeCluster {
         self.world().piecemeal = is_so;
     }
 
+    /// Lets a client write to a topic without a producer id. A companion does so only while it is up.
+    pub fn writes_anonymously(&self, topic: &str, companion: Option<&NodeName>) {
+        let producer = (topic.to_owned(), companion.cloned());
+        self.world().anonymous_producers.push(producer);
+    }
+
     /// Sets the mode of the next backups.
     pub fn backs_up(&self, mode: Mode) {
         self.world().mode = mode;
@@ -305,7 +314,7 @@ impl FakeCluster {
             (world.parallel, world.mode)
         };
         let mut settings = Settings::default();
-        settings.mode = mode;
+        settings.mode = Some(mode);
         settings.overlap.nodes = parallel;
         Orchestrator {
             name: "fake".parse().expect("a plain name"),

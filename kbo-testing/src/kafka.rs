@@ -6,9 +6,11 @@ use std::time::Duration;
 use super::cluster::World;
 use super::state::NodeState;
 use kbo_core::ids::NodeName;
+use kbo_core::ports::kafka::RECENT;
 use kbo_core::ports::node::{
     BrokerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
 };
+use kbo_core::ports::topics::PartitionName;
 
 impl World {
     fn controllers(&self) -> impl Iterator<Item = &NodeState> {
@@ -56,9 +58,20 @@ impl World {
             _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".to_owned())),
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
             KafkaQuestion::Entrances => Ok(KafkaAnswer::Entrances(Default::default())),
+            KafkaQuestion::AnonymousWrites => Ok(KafkaAnswer::AnonymousWrites(self.anonymous_writes(now))),
             KafkaQuestion::Brokers => Ok(KafkaAnswer::Brokers(self.brokers(now))),
             KafkaQuestion::Partitions => Ok(KafkaAnswer::Partitions(self.partitions_at(now))),
         }
+    }
+
+    /// The offset of a producer's last batch is the second in which it was written.
+    fn anonymous_writes(&self, now: Duration) -> Vec<(PartitionName, i64)> {
+        let last = |(topic, companion): &(String, Option<NodeName>)| {
+            let companion = companion.as_ref().map(|name| &self.nodes[name]);
+            let at = companion.filter(|it| !it.container.is_up()).map_or(now, |it| it.since);
+            (now < at + RECENT).then(|| (PartitionName::new(topic, 0), at.as_secs().cast_signed()))
+        };
+        self.anonymous_producers.iter().filter_map(last).collect()
     }
 
     fn quorum(&self, node: &NodeState, now: Duration) -> KafkaAnswer {

@@ -49,6 +49,7 @@ pub fn manifest(id: &BackupId, kind: BackupKind, cluster: &str) -> Manifest {
         committed: id.time(),
         window: None,
         consistency: Consistency::default(),
+        mode_chosen: false,
         caveats: vec![],
         damage: Some(vec![]),
         degraded: vec![],

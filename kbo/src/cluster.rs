@@ -14,8 +14,8 @@ use kbo_core::kept::Kept;
 use kbo_core::lineage::History;
 use kbo_core::manifest::{BackupKind, NodeRecord};
 use kbo_core::orchestrator::{
-    BackupRequest, CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation,
-    RotationRequest, ServingOptions,
+    CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation, RotationRequest,
+    ServingOptions,
 };
 use kbo_core::plan::Prior;
 use kbo_core::ports::node::{NodeError, NodeTransport};
@@ -266,8 +266,8 @@ impl Cluster {
         Ok(self.0.orchestrator.needs_recovery().await?)
     }
 
-    /// Plans a backup: `BackupKind::Cluster` stops the cluster for seconds, `BackupKind::Config` stops nothing. If a node would not
-    /// survive a stop, or kbo doubts that it would, the backup is an instant one, unless `settings.insists_on_cold` is set.
+    /// Plans a backup. Unless `settings.mode` says otherwise, it stops Kafka only where that is harmless, and is usually an instant one.
+    /// `BackupKind::Config` neither stops nor freezes anything.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
@@ -278,13 +278,8 @@ impl Cluster {
     /// # Errors
     /// Fails only if it was interrupted, like all plans below. Reasons against the run are findings of the plan.
     pub async fn plan_backup(&self, kind: BackupKind) -> Result<Plan, Error> {
-        let request = BackupRequest { kind };
-        let orchestrator = &self.orchestrator_with(&[]);
-        let preparing = orchestrator.prepare_backup(request);
-        let mut plan = self.planned_with(orchestrator, preparing, of_files()).await?;
-        if !orchestrator.settings.insists_on_cold {
-            plan = Box::pin(self.plan_gentlest(plan, orchestrator.clone(), request)).await?;
-        }
+        let mut plan = Box::pin(self.plan_mode(kind)).await?;
+        let orchestrator = &self.0.orchestrator;
         if kind != BackupKind::Config {
             self.warn_of_unasked(&mut plan);
         }
@@ -546,6 +541,11 @@ impl Cluster {
         let mut prepared = self.unless_interrupted(preparing).await?;
         self.unless_interrupted(orchestrator.plan_serving(&mut prepared, serving))
             .await?;
+        if prepared.plan.topics.is_some() && !orchestrator.settings.allow_restart {
+            let way_out = "to restart the brokers all the same, add --allow-restart";
+            self.unless_interrupted(orchestrator.demand_harmless_stop(&mut prepared, way_out))
+                .await?;
+        }
         let discards = &mut prepared.plan.discards;
         if !discards.is_empty() && orchestrator.cluster.companions() != self.0.orchestrator.cluster.companions() {
             // Replaced data go as a whole, and a companion that this run leaves out may keep a part.

@@ -9,18 +9,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::NodeName;
-use kbo_core::machine::Phase;
-use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared};
-use kbo_core::plan::Step;
+use kbo_core::plan::{Mode, Step};
 use kbo_core::ports::node::NodeFacts;
 use kbo_core::ports::store::StoreLock;
 use kbo_core::preflight::{Finding, FindingKind, Severity};
 use kbo_core::report::{Outcome, Report};
 
 use crate::discovery::compose_hooks;
-use crate::plan::Runner;
-use crate::serving::of_files;
-use crate::{Cluster, Error, Plan};
+use crate::{Cluster, Plan};
 
 /// An address that takes longer before a run is not watched. Every run that restarts nodes may wait so long.
 const GLANCE: Duration = Duration::from_millis(300);
@@ -30,85 +26,18 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const HELD: Duration = Duration::from_millis(30);
 
 impl Cluster {
-    /// The plan of a backup whose mode nobody has chosen: an instant one if the cold one would do harm, or might and need not be.
-    pub(crate) async fn plan_gentlest(
-        &self,
-        mut cold: Plan,
-        planner: Orchestrator,
-        request: BackupRequest,
-    ) -> Result<Plan, Error> {
-        let is_doubt = |one: &Finding| one.kind == FindingKind::DoubtfulRestart && one.severity == Severity::Warning;
-        if !cold.would_do_harm() && !cold.findings().iter().any(is_doubt) {
-            return Ok(cold);
-        }
-        let mut instant = self.plan_instant_instead(planner, request).await?;
-        let refusal = instant.findings().iter().find(|one| one.severity == Severity::Refusal);
-        let Some(refusal) = refusal.filter(|_| !cold.would_do_harm()) else {
-            instant.fallback = (!cold.is_refused()).then(|| Box::new(cold));
-            return Ok(instant);
-        };
-        let mut warning = Finding::warning(format!(
-            "the backup is a cold one, because an instant one is impossible: {}",
-            refusal.message
-        ));
-        warning.node.clone_from(&refusal.node);
-        let at = cold
-            .findings()
-            .partition_point(|finding| finding.severity > Severity::Note);
-        cold.prepared.findings.insert(at, warning);
-        Ok(cold)
-    }
-
-    /// Executes a plan, and then its fallback if that is due.
-    pub(crate) async fn execute(
-        &self,
-        orchestrator: &Orchestrator,
-        prepared: Prepared,
-        fallback: Option<Box<Plan>>,
-        lock: &dyn StoreLock,
-    ) -> Report {
-        let freezing = prepared
-            .plan
-            .saves_ahead()
-            .then(|| self.freezing(self.orchestrator_with(&[])).ok())
+    /// Executes a plan, with the connections for the instant backup that it may begin with.
+    pub(crate) async fn execute(&self, plan: Plan, lock: &dyn StoreLock) -> Report {
+        let orchestrator = self.orchestrator_of(&plan);
+        let freezing = (plan.steps().saves_ahead())
+            .then(|| self.connected_for(Mode::Instant, self.orchestrator_with(&[])).ok())
             .flatten();
-        let report = orchestrator
-            .execute_under(prepared, Some(lock), freezing.as_ref().unwrap_or(orchestrator))
+        let addresses = Box::pin(Addresses::before(&plan)).await;
+        let mut report = orchestrator
+            .execute_under(plan.prepared, Some(lock), freezing.as_ref().unwrap_or(&orchestrator))
             .await;
-        let last = report.phases.iter().rfind(|time| time.phase != Phase::Undoing);
-        let is_unfrozen = matches!(report.outcome, Outcome::Failed | Outcome::Refused)
-            && last.is_some_and(|time| matches!(time.phase, Phase::Linking | Phase::Freezing));
-        let Some(cold) = fallback.filter(|_| is_unfrozen) else {
-            return report;
-        };
-        let warning = format!(
-            "the backup is a cold one, because an instant one has failed: {}",
-            report.verdict
-        );
-        tracing::warn!("{warning}");
-        let mut report = self.orchestrator_of(&cold).execute(cold.prepared, lock).await;
-        report.warnings.push(warning);
+        Box::pin(addresses.after(&mut report)).await;
         report
-    }
-
-    async fn plan_instant_instead(&self, cold: Orchestrator, request: BackupRequest) -> Result<Plan, Error> {
-        let orchestrator = self.freezing(cold)?;
-        // Nobody has chosen a freeze, so nobody expects a refusal for one that comes too soon after the last.
-        self.unless_interrupted(async { tokio::time::sleep(orchestrator.rest_left().await).await })
-            .await?;
-        let preparing = orchestrator.prepare_backup(request);
-        let mut plan = self.planned_with(&orchestrator, preparing, of_files()).await?;
-        let findings = &mut plan.prepared.findings;
-        for finding in findings
-            .iter_mut()
-            .filter(|one| matches!(one.kind, FindingKind::HarmfulRestart | FindingKind::DoubtfulRestart))
-        {
-            finding.severity = Severity::Warning;
-            finding.message = format!("the backup is an instant one, because {}", finding.message);
-        }
-        findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-        plan.runner = Some(Runner(orchestrator));
-        Ok(plan)
     }
 }
 
@@ -120,11 +49,6 @@ impl Plan {
             .findings
             .retain(|finding| finding.kind != FindingKind::DoubtfulRestart);
         self
-    }
-
-    fn would_do_harm(&self) -> bool {
-        let is_it = |one: &Finding| one.kind == FindingKind::HarmfulRestart && one.severity == Severity::Refusal;
-        self.findings().iter().any(is_it)
     }
 
     /// The nodes and companions for which the plan has such a step.
@@ -169,10 +93,10 @@ impl Plan {
 }
 
 /// The advertised addresses of the nodes that a run restarts, as far as they work from this machine.
-pub(crate) struct Addresses(Vec<(NodeName, (String, u16))>);
+struct Addresses(Vec<(NodeName, (String, u16))>);
 
 impl Addresses {
-    pub(crate) async fn before(plan: &Plan) -> Self {
+    async fn before(plan: &Plan) -> Self {
         let stopped = BTreeSet::from_iter(
             plan.members_with(|step| matches!(step, Step::Stop { .. }))
                 .map(|(name, _)| name),
@@ -205,7 +129,7 @@ impl Addresses {
     }
 
     /// Adds those that no longer work to the report.
-    pub(crate) async fn after(self, report: &mut Report) {
+    async fn after(self, report: &mut Report) {
         if !matches!(
             report.outcome,
             Outcome::Done | Outcome::Attention | Outcome::Damaged | Outcome::Failed

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use kbo_core::inventory::Dataset;
 use kbo_core::plan::Mode;
@@ -15,9 +14,6 @@ use crate::discovery::{Choice, Located, locate};
 use crate::error::OrUsage;
 use crate::hooks::{HookReport, Job, RunKind};
 use crate::{Cluster, Error, Event, Kbo, Outcome, Report, Restore, Session, Wanted};
-
-/// Longer than the ten seconds that must pass between two freezes.
-const REST: Duration = Duration::from_secs(15);
 
 /// A Kafka cluster that you back up, restore and reset with one call each.
 ///
@@ -96,12 +92,12 @@ impl Kafka {
         self
     }
 
-    /// `kbo backup`: a cold backup, unless kbo.toml sets `backup.mode` or a restart would harm a node. [`Report::id`] names it.
+    /// `kbo backup`: usually an instant backup, unless kbo.toml sets `backup.mode`. [`Report::id`] names it.
     ///
     /// # Errors
     /// Fails if the backup is refused or fails, or if the data that it has read are damaged.
     pub async fn back_up(&self) -> Result<Report, Error> {
-        self.backup(Duration::ZERO, |kbo| kbo).await
+        self.backup(|kbo| kbo).await
     }
 
     /// `kbo backup --cold`: stops the cluster for the time of a restart.
@@ -109,18 +105,16 @@ impl Kafka {
     /// # Errors
     /// As for [`Self::back_up`]. It is also refused if a restart would harm a node.
     pub async fn back_up_cold(&self) -> Result<Report, Error> {
-        let cold = |kbo: Kbo| {
-            kbo.configure(|config| (config.settings.mode, config.settings.insists_on_cold) = (Mode::Cold, true))
-        };
-        self.backup(Duration::ZERO, cold).await
+        self.backup(|kbo| kbo.configure(|config| config.settings.mode = Some(Mode::Cold)))
+            .await
     }
 
-    /// `kbo backup --instant --wait 15`: freezes the cluster for some milliseconds, at the earliest ten seconds after the last freeze.
+    /// `kbo backup --instant`: freezes the cluster for some milliseconds, at the earliest ten seconds after the last freeze.
     ///
     /// # Errors
     /// As for [`Self::back_up`].
     pub async fn back_up_instant(&self) -> Result<Report, Error> {
-        self.backup(REST, |kbo| kbo.configure(|config| config.settings.mode = Mode::Instant))
+        self.backup(|kbo| kbo.configure(|config| config.settings.mode = Some(Mode::Instant)))
             .await
     }
 
@@ -132,7 +126,7 @@ impl Kafka {
         let name = name
             .parse()
             .or_usage(|| "the backup cannot have this name".to_owned())?;
-        self.backup(Duration::ZERO, |kbo| kbo.backup_name(name)).await
+        self.backup(|kbo| kbo.backup_name(name)).await
     }
 
     /// `kbo restore BACKUP --yes`: replaces all data of the cluster. `backup` is `latest`, `latest~N`, a name or an id.
@@ -192,10 +186,9 @@ impl Kafka {
         Ok(cluster)
     }
 
-    async fn backup(&self, wait: Duration, change: impl FnOnce(Kbo) -> Kbo) -> Result<Report, Error> {
+    async fn backup(&self, change: impl FnOnce(Kbo) -> Kbo) -> Result<Report, Error> {
         let located = Box::pin(locate(&self.choice)).await?;
-        let mut job = Job::new(RunKind::Cluster, &located.file);
-        job.wait = wait;
+        let job = Job::new(RunKind::Cluster, &located.file);
         let only = |kbo| change(kbo).configure(|config| config.settings.only_backs_up = true);
         let opened = match located.absent.clone().or(located.fleeting_store().await) {
             Some(error) => Err(error),

@@ -176,6 +176,7 @@ pub mod init;
 mod kafka;
 pub mod kubernetes;
 pub mod metrics;
+mod mode;
 mod names;
 pub mod onto;
 mod open;

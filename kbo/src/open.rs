@@ -112,12 +112,13 @@ impl Kbo {
     /// Pins each new backup under this name, which [`Cluster::find`] takes like an id. The backup that had the name loses it once
     /// the new one has succeeded, and can then expire.
     ///
-    /// It also makes backups cold, because Kafka starts faster on those. A later [`Self::configure`] can set another mode.
+    /// Kafka starts faster on a cold backup, so these are cold where that is harmless, even if kbo.toml asks for instant ones. A later
+    /// [`Self::configure`] can set a mode.
     #[must_use]
     pub fn backup_name(mut self, name: BackupName) -> Self {
         self.backup_name = Some(name);
         self.config.settings.is_seed = true;
-        self.configure(|config| config.settings.mode = Mode::Cold)
+        self.configure(|config| config.settings.mode = config.settings.mode.filter(|mode| *mode == Mode::Cold))
     }
 
     /// Makes backups read all data, also those that the previous backup in the repository has. Restores then fetch the whole
@@ -230,7 +231,15 @@ impl Kbo {
         let config = self.config;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let node_monitor = NodeMonitor::new(monitor.clone());
-        let nodes = transports(&config, &self.reach, &program, &node_monitor, &mut self.passphrases)?;
+        let freezes = crate::mode::opens_for_freeze(&config);
+        let nodes = transports(
+            &config,
+            &self.reach,
+            freezes,
+            &program,
+            &node_monitor,
+            &mut self.passphrases,
+        )?;
         let nodes = punctual(nodes, &config, &clock);
         let store = ProcessStore::new(
             &config.storage.cold,
@@ -288,18 +297,28 @@ fn punctual(nodes: Transports, config: &Config, clock: &Arc<dyn Clock>) -> Trans
 }
 
 impl Cluster {
-    /// The same orchestrator for instant backups. An agent in a helper container needs more rights for those, so it gets another.
-    pub(crate) fn freezing(&self, mut orchestrator: Orchestrator) -> Result<Orchestrator, Error> {
-        let mut config = self.config().clone();
-        (config.settings.mode, orchestrator.settings.mode) = (Mode::Instant, Mode::Instant);
+    /// The same orchestrator with new helper containers, which can freeze their nodes or not.
+    pub(crate) fn with_other_helpers(
+        &self,
+        freezes: bool,
+        mut orchestrator: Orchestrator,
+    ) -> Result<Orchestrator, Error> {
+        let config = self.config();
+        if !config
+            .access
+            .values()
+            .any(|access| matches!(access, Access::Docker { .. }))
+        {
+            return Ok(orchestrator);
+        }
         let reach = Reach::Nodes {
-            planned: planned(&config),
+            planned: planned(config),
             makes_volumes: false,
         };
         let (program, mut passphrases) = (&self.0.program, self.0.passphrases.clone());
-        let mut nodes = transports(&config, &reach, program, &self.0.node_monitor, &mut passphrases)?;
+        let mut nodes = transports(config, &reach, freezes, program, &self.0.node_monitor, &mut passphrases)?;
         nodes.retain(|name, _| matches!(config.access.get(name), Some(Access::Docker { .. })));
-        orchestrator.nodes.extend(punctual(nodes, &config, &orchestrator.clock));
+        orchestrator.nodes.extend(punctual(nodes, config, &orchestrator.clock));
         Ok(orchestrator)
     }
 

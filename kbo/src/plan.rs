@@ -43,8 +43,8 @@ pub struct Plan {
     pub(crate) requires_proof: bool,
     /// The orchestrator that has made it, if the cluster's own cannot run it.
     pub(crate) runner: Option<Runner>,
-    /// For a backup that is an instant one only for a doubt: the cold one that follows if the nodes cannot be frozen.
-    pub(crate) fallback: Option<Box<Plan>>,
+    /// Whether it is an instant backup that kbo has chosen, so that a cold one may follow if the nodes cannot be frozen.
+    pub(crate) falls_back: bool,
 }
 
 /// An orchestrator with connections of its own.
@@ -71,7 +71,7 @@ impl Plan {
             finishes_copy: false,
             requires_proof: false,
             runner: None,
-            fallback: None,
+            falls_back: false,
         }
     }
 
@@ -90,13 +90,14 @@ impl Plan {
         refuses(&self.prepared.findings)
     }
 
-    /// Whether only clients refuse the run: members of a group whose offsets are restored, or an open transaction.
+    /// Whether only clients refuse the run: members of a group whose offsets are restored, an open transaction, or producers that a
+    /// restart could harm.
     pub fn is_refused_for_clients(&self) -> bool {
-        let mut refusals = self
-            .findings()
-            .iter()
-            .filter(|finding| finding.severity == Severity::Refusal);
-        self.is_refused() && refusals.all(|finding| finding.is_of_clients)
+        self.is_refused() && self.refusals().all(|finding| finding.is_of_clients)
+    }
+
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = &Finding> {
+        self.findings().iter().filter(|one| one.severity == Severity::Refusal)
     }
 
     /// Turns such refusals into warnings, for a caller that stops the clients first. The run checks again before it changes anything.

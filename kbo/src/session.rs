@@ -17,7 +17,6 @@ use kbo_core::text::quoted;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::event::Event;
-use crate::harm::Addresses;
 use crate::plan::Plan;
 use crate::recovery::Recovery;
 
@@ -34,7 +33,6 @@ use crate::recovery::Recovery;
 pub struct Locking {
     purpose: String,
     wait: Duration,
-    awaits_rest: bool,
     beside_archives: bool,
     accepts: Accepts,
 }
@@ -59,21 +57,14 @@ impl Locking {
         Self {
             purpose: purpose.into(),
             wait: Duration::ZERO,
-            awaits_rest: false,
             beside_archives: false,
             accepts: Accepts::default(),
         }
     }
 
-    /// Waits up to `limit` for another run to release the lock. If backups are instant, it also waits out the rest between two freezes.
+    /// Waits up to `limit` for another run to release the lock.
     #[must_use]
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.awaits_rest = !limit.is_zero();
-        self.wait_for_lock(limit)
-    }
-
-    /// Like [`Self::wait`], for a run that freezes nothing.
-    pub(crate) fn wait_for_lock(mut self, limit: Duration) -> Self {
         self.wait = limit;
         self
     }
@@ -138,11 +129,14 @@ impl Session {
         if self.beside_archives && plan.steps().operation != Operation::HotBackup {
             plan.refuse("only configuration backups are allowed while another run is archiving");
         }
-        let (orchestrator, marks) = (self.orchestrator_of(&plan), self.mark_companions(&mut plan));
-        let addresses = Box::pin(Addresses::before(&plan)).await;
-        let mut report = Box::pin(self.execute(&orchestrator, plan.prepared, plan.fallback, &*self.lock)).await;
+        let marks = self.mark_companions(&mut plan);
+        let (falls_back, requires_proof) = (plan.falls_back, plan.requires_proof);
+        let (adopts, finishes_copy) = (plan.adopts.take(), plan.finishes_copy);
+        let mut report = Box::pin(self.execute(plan, &*self.lock)).await;
+        if falls_back {
+            report = Box::pin(self.fall_back(report, &*self.lock)).await;
+        }
         report.warnings.extend(self.0.node_monitor.take_warnings());
-        Box::pin(addresses.after(&mut report)).await;
         Box::pin(marks.clear(&self, &report)).await;
         if let Some(id) = report.id.as_ref().filter(|_| report.operation.makes_backup())
             && let Some(added) = self.stores().added(id).await
@@ -152,14 +146,14 @@ impl Session {
         if let Some(name) = self.0.backup_name.clone().filter(|_| report.operation.makes_backup()) {
             self.give_name(name, &mut report).await;
         }
-        if plan.requires_proof {
+        if requires_proof {
             crate::reset::attend_unless_proven(&mut report);
         }
         report.requests = self.stores().requests().await;
-        if let Some(id) = plan.adopts.filter(|_| report.outcome.is_done()) {
+        if let Some(id) = adopts.filter(|_| report.outcome.is_done()) {
             self.go_by(&id).await;
         }
-        if plan.finishes_copy
+        if finishes_copy
             && report.outcome.is_done()
             && let Err(error) = self.note_unfinished_copy(None).await
         {
@@ -382,15 +376,7 @@ impl Cluster {
                 dead.host
             );
         }
-        let ready = async {
-            self.undo_the_dead(how.accepts).await?;
-            if how.awaits_rest && !how.beside_archives {
-                let rest = async { tokio::time::sleep(self.0.orchestrator.rest_left().await.min(how.wait)).await };
-                self.unless_interrupted(rest).await?;
-            }
-            Ok(())
-        };
-        match ready.await {
+        match self.undo_the_dead(how.accepts).await {
             Ok(()) => Ok(Session {
                 cluster: self.clone(),
                 lock,

@@ -9,7 +9,6 @@ use kbo_core::config::{Access, Config, Ssh};
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Member;
-use kbo_core::plan::Mode;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent, NODE_NOTE, NODE_WARNING};
 use kbo_core::ports::node::{NodeTransport, Owner};
 use kbo_core::secret::Secret;
@@ -51,10 +50,11 @@ pub(crate) fn this_process() -> Owner {
     }
 }
 
-/// Creates the transport to every node and companion. Nothing is contacted yet.
+/// Creates the transport to every node and companion. Nothing is contacted yet. With `freezes`, helper containers can freeze their nodes.
 pub(crate) fn transports(
     config: &Config,
     reach: &Reach,
+    freezes: bool,
     program: &Program,
     monitor: &Arc<NodeMonitor>,
     passphrases: &mut Passphrases,
@@ -126,7 +126,7 @@ pub(crate) fn transports(
                 }
                 settings.planned = planned.get(name).cloned();
                 settings.make_volumes = *makes_volumes;
-                settings.freezes = config.settings.mode == Mode::Instant && !member.all_dirs().is_empty();
+                settings.freezes = freezes && !member.all_dirs().is_empty();
                 settings.yields = settings.freezes;
                 settings.stays_up = settings.freezes && config.settings.only_backs_up;
                 let node = RemoteNode::new(spec, DockerCarrier::new(settings)).with_progress(sink);

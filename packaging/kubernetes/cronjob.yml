@@ -34,7 +34,8 @@ spec:
           containers:
             - name: kbo
               image: kbo-kubectl:1
-              args: [backup]
+              # A stop can lose records written without acks=all. If your pods can be frozen, write --instant here.
+              args: [backup, --cold]
               env:
                 - {name: HOME, value: /backups}
                 - {name: KBO_STORAGE_COLD, value: /backups/store}

@@ -1648,7 +1648,7 @@ public final class LabClient {
 
     private Properties probeConfig() throws IOException {
         Properties config = clientConfig();
-        config.put("acks", "all");
+        config.put("acks", text("acks", "all"));
         config.put("linger.ms", "0");
         config.put("request.timeout.ms", "3000");
         config.put("delivery.timeout.ms", "600000");

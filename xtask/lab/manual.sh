@@ -39,7 +39,7 @@ given_shop() {
 # After `shop`: ~/shop/kbo.toml describes the cluster `shop`, and its store is /backup/store.
 given_toml() { kbo init --name shop --cold /backup/store --out kbo.toml; }
 
-# After any cluster: there is one instant backup, which needs no start of Kafka. The next instant backup needs `--wait 15`, or `rest`.
+# After any cluster: there is one instant backup, which needs no start of Kafka.
 given_backup() { kbo backup --instant; }
 
 # Three combined nodes kafka-1 to kafka-3, as containers that kbo reaches over SSH at root@10.0.0.21 to 10.0.0.23. Topics have three

@@ -10,9 +10,11 @@
 //! next backup which archive a file came from.
 //!
 //! `shelter` moves the work folders out of the reach of a start, and `survivors` tells whether records have outlived one.
+//! [`anonymous`] finds the producers whose records a stop could lose.
 //!
 //! [`files`] replaces small files in a directory, such as certificates, all or none.
 
+pub mod anonymous;
 mod changes;
 pub mod clean;
 pub mod companion;

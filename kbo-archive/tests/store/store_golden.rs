@@ -208,6 +208,7 @@ fn full() -> Manifest {
             seconds: 30.25,
         }),
         consistency: Consistency::default(),
+        mode_chosen: false,
         caveats: vec!["the stop was unclean".to_owned()],
         damage: None,
         degraded: vec![],

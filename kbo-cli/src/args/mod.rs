@@ -379,6 +379,17 @@ impl Command {
         };
         order.parallel
     }
+
+    /// Whether it has `--allow-restart`.
+    pub(crate) fn allows_restart(&self) -> bool {
+        match self {
+            Command::Restore(args) => args.allow_restart,
+            Command::Previous(PreviousArgs {
+                action: PreviousAction::Restore(args),
+            }) => args.allow_restart,
+            _ => false,
+        }
+    }
 }
 
 /// The subcommand of this process as typed, such as `schedule install`. `None` if the arguments do not name one.
@@ -424,16 +435,16 @@ pub(crate) enum Only {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct BackupArgs {
-    /// Keep the backup under this name, which works wherever an id does. An earlier backup loses the name. The backup is cold unless you add --instant or a restart might do harm
+    /// Keep the backup under this name, which works wherever an id does. An earlier backup loses the name. The backup is cold if a stop is harmless, and else instant
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<BackupName>,
     /// Back up only this dataset; configuration alone needs no stop
     #[arg(long, value_enum)]
     pub(crate) only: Option<Only>,
-    /// Freeze all nodes for some milliseconds instead of stopping them [default: backup.mode of kbo.toml]
+    /// Freeze all nodes for some milliseconds instead of stopping them, or else fail [default: backup.mode of kbo.toml, else instant where that is possible]
     #[arg(long, conflicts_with = "cold")]
     pub(crate) instant: bool,
-    /// Stop the nodes in order for the backup and start them again
+    /// Stop the nodes in order for the backup and start them again, even if producers without acks=all could lose records
     #[arg(long)]
     pub(crate) cold: bool,
     /// Read all data again, also those that the previous backup in the repository has
@@ -513,6 +524,9 @@ pub(crate) struct RestoreArgs {
     /// With --topic: leave out each partition's tail, from this time or offset on: 2026-11-22T03:00:00Z, 10m, 1500, or by partition 0=1500,2=1320
     #[arg(long, help_heading = "Single topics", value_name = "TIME|OFFSET", requires = "topic", conflicts_with_all = ["onto", "only", "keep_previous", "discard_previous", "other_cluster", "replace_config"])]
     pub(crate) until: Option<Bound>,
+    /// With --topic: restart the brokers although other topics could lose records
+    #[arg(long, help_heading = "Single topics", requires = "topic")]
+    pub(crate) allow_restart: bool,
     /// Restore onto the nodes of this other kbo.toml: a clone that can run beside the cluster
     #[arg(long, help_heading = "A clone", value_name = "FILE", conflicts_with_all = ["topic", "only", "keep_previous", "discard_previous"])]
     pub(crate) onto: Option<PathBuf>,

@@ -25,6 +25,9 @@ pub(crate) enum PreviousAction {
 pub(crate) struct PreviousRestoreArgs {
     #[command(flatten)]
     pub(crate) replaced: ReplacedArgs,
+    /// For records of single topics: restart the brokers although other topics could lose records
+    #[arg(long)]
+    pub(crate) allow_restart: bool,
     #[command(flatten)]
     pub(crate) order: OrderArgs,
 }

@@ -46,7 +46,7 @@ pub(crate) struct InstallArgs {
     /// cron expression: "0 3 * * *", @hourly
     #[arg(long, value_name = "EXPR", allow_hyphen_values = true)]
     pub(crate) cron: Option<Cron>,
-    /// Freeze all nodes for some milliseconds instead of stopping them [default: backup.mode of kbo.toml]
+    /// Freeze all nodes for some milliseconds instead of stopping them [default: backup.mode of kbo.toml, else instant; where that is impossible, you must name a mode]
     #[arg(long, conflicts_with = "cold")]
     pub(crate) instant: bool,
     /// Stop the nodes in order for the backup and start them again

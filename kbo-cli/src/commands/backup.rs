@@ -8,7 +8,7 @@ use kbo::types::Severity;
 
 use super::{Context, Ended, Outcome, conduct, hooks, kind_of, mode_of, schedule};
 use crate::answer::Answer;
-use crate::args::BackupArgs;
+use crate::args::{BackupArgs, Only};
 
 /// Puts the options on top of kbo.toml.
 pub(super) fn configured(mut kbo: Kbo, args: &BackupArgs) -> Kbo {
@@ -16,11 +16,10 @@ pub(super) fn configured(mut kbo: Kbo, args: &BackupArgs) -> Kbo {
         kbo = kbo.backup_name(name.clone());
     }
     kbo.configure(|config| {
-        config.settings.only_backs_up = true;
+        config.settings.only_backs_up = args.only != Some(Only::Config);
         config.settings.allow_unclean = args.allow_unclean;
         config.settings.allow_degraded |= args.allow_degraded;
-        config.settings.insists_on_cold |= args.cold;
-        config.settings.mode = mode_of(args.instant, args.cold).unwrap_or(config.settings.mode);
+        config.settings.mode = mode_of(args.instant, args.cold).or(config.settings.mode);
     })
 }
 

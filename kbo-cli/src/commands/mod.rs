@@ -327,6 +327,7 @@ async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, can
     if let Some(nodes) = cli.command.parallel() {
         config.settings.overlap.nodes = nodes;
     }
+    config.settings.allow_restart = cli.command.allows_restart();
     let progress = attend(&cli.global, needs, config.log_file.as_deref(), &cancel)?;
     let mut kbo = open::kbo(config, &cli.global, &progress, cancel);
     if let Command::Backup(args) = &cli.command {

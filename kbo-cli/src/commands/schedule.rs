@@ -20,7 +20,7 @@ struct ScheduleShowOutput {
 
 pub(super) async fn run(context: &Context, args: &ScheduleArgs) -> Ended {
     match &args.action {
-        ScheduleAction::Install(args) => install(context, args),
+        ScheduleAction::Install(args) => install(context, args).await,
         ScheduleAction::Show(args) => show(context, args).await,
         ScheduleAction::Remove(args) => remove(context, args),
     }
@@ -38,7 +38,7 @@ pub(super) fn local(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
 }
 
-fn install(context: &Context, args: &InstallArgs) -> Ended {
+async fn install(context: &Context, args: &InstallArgs) -> Ended {
     let (at, calendar) = (args.at.clone().map(When::At), args.calendar.clone().map(When::Calendar));
     let when = at.or(calendar).or(args.cron.clone().map(Box::new).map(When::Cron));
     let when = when.ok_or_else(|| Error::new(Outcome::Usage, "one of --at, --calendar and --cron is required"))?;
@@ -65,7 +65,10 @@ fn install(context: &Context, args: &InstallArgs) -> Ended {
     } else if args.dry_run {
         request.action = InstallAction::DryRun;
     }
-    let done = context.schedules(&args.root).install(&request)?;
+    let schedules = context.schedules(&args.root);
+    let unknown = schedules.check_mode(&context.cluster, &request).await?;
+    let mut done = schedules.install(&request)?;
+    done.warnings.extend(unknown);
     output::warnings(&done.warnings);
     let answer = Answer::new(Outcome::Done, &done).warnings(done.warnings);
     if !args.print || context.global.json {

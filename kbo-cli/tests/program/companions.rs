@@ -231,7 +231,16 @@ fn a_schedule_may_write_where_local_companions_need_it() {
     let stack = Stack::new();
     let folder = stack.scene.temp.path().to_str().unwrap();
     let install = "schedule install --kind cluster --at 03:00 --scheduler systemd --print --root".split(' ');
-    let text = stack.text(&install.chain([folder]).collect::<Vec<_>>());
+    let install = Vec::from_iter(install.chain([folder]));
+    // With a companion's data, a run without a mode could be refused.
+    let asked = String::from_utf8(stack.scene.kbo(&install).stderr).unwrap();
+    assert!(
+        ["needs a mode", "--cold", "--instant"]
+            .iter()
+            .all(|word| asked.contains(word)),
+        "{asked}"
+    );
+    let text = stack.text(&[&install[..], &["--cold"]].concat());
     let (_, writable) = text.split_once("ReadWritePaths=").expect(&text);
     assert!(
         writable.contains(&format!("{folder}/db")) && writable.contains("/var/tmp"),

@@ -64,7 +64,7 @@ async fn one_call_runs_the_hooks_writes_the_metrics_and_makes_an_error_of_a_refu
         &format!("[hooks]\nalways = [{hook:?}]\n[kafka]\nca = '/nowhere/ca.pem'\n"),
     );
     assert_eq!(kafka.back_up().await.unwrap_err().outcome, Outcome::Usage);
-    assert!(fs::read_to_string(&told).unwrap().ends_with("backup cold usage\n"));
+    assert!(fs::read_to_string(&told).unwrap().ends_with("backup instant usage\n"));
     assert_eq!(kafka.reset("unknown").await.unwrap_err().outcome, Outcome::Usage);
     assert_eq!(kafka.back_up_as("latest").await.unwrap_err().outcome, Outcome::Usage);
 }

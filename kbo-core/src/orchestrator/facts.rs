@@ -1,13 +1,13 @@
 //! Examines the whole cluster: facts of every node, the quorum and the partitions. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
 use super::Orchestrator;
-use super::backup::fence::REST;
 use super::readiness::is_near;
 use super::restore::ServingFacts;
 use crate::belonging::Identity;
@@ -16,7 +16,7 @@ use crate::inventory::{Dataset, Node, Role};
 use crate::lineage::Lineage;
 use crate::machine::Phase;
 use crate::manifest::Manifest;
-use crate::plan::{Mode, Plan, Prior};
+use crate::plan::{Plan, Prior};
 use crate::ports::changes::Changes;
 use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
@@ -62,6 +62,8 @@ pub struct Facts {
     pub(super) spared: BTreeSet<BackupId>,
     /// For a backup that another run makes for its own safety: the caveat that says so.
     pub(super) occasion: Option<&'static str>,
+    /// For a backup: when the rest after the last freeze ends, by the monotonic clock.
+    pub(super) rests_until: Duration,
 }
 
 impl Facts {
@@ -83,6 +85,7 @@ impl Facts {
             lineage: None,
             spared: BTreeSet::new(),
             occasion: None,
+            rests_until: Duration::ZERO,
         }
     }
 
@@ -231,7 +234,8 @@ impl Orchestrator {
                 known: &journals.dead,
             };
             let (mut findings, degraded) = (judge(&input), broken_partitions(&input));
-            findings.extend(past.speaks_against(purpose, now));
+            let unusable = past.unusable.as_ref();
+            findings.extend(unusable.map(|why| Finding::refusal(format!("the store cannot be used: {why}"))));
             let (nodes, companions) = nodes
                 .into_iter()
                 .partition(|(name, _)| self.cluster.node(name).is_some());
@@ -245,6 +249,7 @@ impl Orchestrator {
                 ..Facts::of_dead_run(prior, now)
             };
             if let Some((listed, identity)) = &past.backups {
+                facts.rests_until = self.rest_left(listed) + self.clock.monotonic();
                 facts.spared = self.history(listed, identity).await.spared();
                 if matches!(purpose, Purpose::Backup { mode: Some(_), .. }) {
                     findings.extend(self.trace_lineage(&mut facts, listed, identity).await);
@@ -434,8 +439,6 @@ impl Orchestrator {
         let like_it =
             |backup: &&Listed| identity.owns(backup) && backup.kind.datasets() == datasets && backup.missing.is_none();
         let like_it: Vec<&Listed> = listed.iter().rev().filter(like_it).collect();
-        let manifests = listed.iter().filter(|backup| identity.owns(backup));
-        let manifests = manifests.filter_map(|backup| backup.manifest.as_ref().ok());
         let ratio = |dataset: &Dataset| {
             let mut ratios = like_it.iter().filter_map(|backup| backup.ratio(*dataset));
             Some((*dataset, ratios.next()?))
@@ -444,23 +447,9 @@ impl Orchestrator {
             ratios: datasets.iter().filter_map(ratio).collect(),
             adopted_id: identity.id.clone(),
             unusable: None,
-            barriers: manifests
-                .filter_map(|manifest| Some(manifest.consistency.fence()?.barrier))
-                .collect(),
             backups: Some((listed, identity)),
         }
     }
-}
-
-/// The cluster needs a pause between two fences, even if they belong to different runs.
-fn just_frozen(barrier: Timestamp, now: Timestamp) -> Option<Finding> {
-    let since = now.duration_since(barrier);
-    let rest = SignedDuration::try_from(REST).unwrap_or_default();
-    // A time in the future comes from a wrong clock and is ignored.
-    (!since.is_negative() && since < rest).then(|| {
-        Finding::refusal(format!("the cluster was frozen for a backup {} s ago", since.as_secs()))
-            .hint(format!("wait until {} s have passed", REST.as_secs()))
-    })
 }
 
 /// Information from earlier backups that matters for a new one.
@@ -472,26 +461,6 @@ struct Past {
     adopted_id: Option<ClusterId>,
     /// Why the store cannot take a backup: it is damaged, or was written by a newer kbo.
     unusable: Option<String>,
-    /// Times of their fences. The latest may be from a wrong clock, so all count.
-    barriers: Vec<Timestamp>,
     /// All backups, and the identity that selects this cluster's own.
     backups: Option<(Vec<Listed>, Identity)>,
-}
-
-impl Past {
-    /// Reasons to refuse a new backup.
-    fn speaks_against(&self, purpose: &Purpose, now: Timestamp) -> Vec<Finding> {
-        let unusable = self.unusable.as_ref();
-        let unusable = unusable.map(|why| Finding::refusal(format!("the store cannot be used: {why}")));
-        let is_instant = matches!(
-            purpose,
-            Purpose::Backup {
-                mode: Some(Mode::Instant),
-                ..
-            }
-        );
-        let mut barriers = self.barriers.iter().filter(|_| is_instant);
-        let frozen = barriers.find_map(|barrier| just_frozen(*barrier, now));
-        unusable.into_iter().chain(frozen).collect()
-    }
 }

@@ -1,4 +1,4 @@
-//! The rest between the freezes of two runs, for a run that would rather wait than be refused.
+//! The rest between the freezes of two runs, which the second one waits out.
 //!
 //! The rest of ten seconds is not kept after a run that was killed or interrupted. Nor is it kept between two central machines,
 //! because neither knows of the other's last freeze, or after `kbo branch live`, whose backup is in no list.
@@ -6,23 +6,46 @@
 
 use std::time::Duration;
 
-use super::Orchestrator;
 use super::backup::fence::REST;
-use crate::plan::Mode;
+use super::{Orchestrator, Prepared};
+use crate::cancel::Urgency;
+use crate::ids::{BackupId, RunId};
+use crate::machine::Operation;
+use crate::ports::monitor::{MonitorEvent, Waiting};
+use crate::ports::store::Listed;
 
 impl Orchestrator {
-    /// How long preflight will still refuse an instant backup because of the last one. Zero if backups are cold.
-    pub async fn rest_left(&self) -> Duration {
-        if self.settings.mode != Mode::Instant {
-            return Duration::ZERO;
-        }
-        // Preflight reports a store that cannot be read.
-        let (listed, now) = (self.store.overview().await.unwrap_or_default(), self.clock.now());
+    /// How long the cluster still has to rest after the freeze of one of these backups.
+    pub fn rest_left(&self, listed: &[Listed]) -> Duration {
+        let now = self.clock.now();
         let manifests = listed.iter().flat_map(|backup| &backup.manifest);
         let fences = manifests
             .filter(|its| its.cluster == self.name)
             .filter_map(|its| its.consistency.fence());
+        // A time in the future comes from a wrong clock.
         let rested = fences.filter_map(|fence| Duration::try_from(now.duration_since(fence.barrier)).ok());
         REST.saturating_sub(rested.min().unwrap_or(REST))
+    }
+
+    /// Waits until an instant backup may begin, and gives it the id of that second.
+    pub(super) async fn await_rest(&self, prepared: &mut Prepared) {
+        let left = prepared.facts.rests_until.saturating_sub(self.clock.monotonic());
+        if prepared.plan.operation == Operation::InstantBackup && !left.is_zero() {
+            self.rest_for(left).await;
+            let (plan, now) = (&mut prepared.plan, self.clock.now());
+            plan.run = RunId::at(now);
+            plan.backup = plan.backup.take().map(|(_, kind)| (BackupId::at(now), kind));
+        }
+    }
+
+    /// An operator who interrupts does not wait.
+    pub(super) async fn rest_for(&self, time: Duration) {
+        let seconds = time.as_secs().max(1);
+        self.monitor.event(MonitorEvent::Waiting(Waiting::Rest { seconds }));
+        tokio::select! {
+            biased;
+            () = self.clock.sleep(time) => {}
+            () = self.cancel.reached(Urgency::Gentle) => {}
+        }
     }
 }

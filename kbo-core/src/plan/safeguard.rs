@@ -40,6 +40,9 @@ pub(crate) struct Safeguard {
     pub(crate) saving: Option<Saving>,
     /// The backup that was made before the run.
     pub(crate) backup: Option<BackupId>,
+    /// Set if the run is refused where its stops could lose what producers write. It says how to get past that refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) spares_producers: Option<String>,
 }
 
 /// When the records go to the store.
@@ -159,7 +162,9 @@ impl Plan {
         let names = listed(&Vec::from_iter(safeguard.snapshots.iter().map(NodeName::as_str)));
         let snapshots = (!names.is_empty())
             .then(|| format!("{condition}keep a copy of the data on {names} until the start is over"));
-        ahead.into_iter().chain(snapshots)
+        let silence = "before Kafka stops, check that no replicated topic gets records without a producer id";
+        let silence = safeguard.spares_producers.as_ref().map(|_| silence.to_owned());
+        ahead.into_iter().chain(silence).chain(snapshots)
     }
 
     /// For the start of data that are only a copy of a backup.

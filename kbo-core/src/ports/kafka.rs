@@ -1,5 +1,7 @@
 //! The port to a node's Kafka: whether it is ready, and what it knows of its cluster.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,7 @@ use crate::ports::entrance::Entrances;
 use crate::ports::listener::ListenerFacts;
 use crate::ports::node::{Named, NodeError, NodeErrorKind};
 use crate::ports::serving::{ServingAnswer, ServingRequest};
-use crate::ports::topics::{TopicsAnswer, TopicsRequest};
+use crate::ports::topics::{PartitionName, TopicsAnswer, TopicsRequest};
 
 /// The Kafka process of a node, queried over its own protocol.
 ///
@@ -16,7 +18,7 @@ use crate::ports::topics::{TopicsAnswer, TopicsRequest};
 /// Every implementation passes `kbo_testing::conformance::kafka`.
 ///
 /// - **Its own node only.** Each request goes to the listener of this node, so an answer proves that this node serves.
-///   Only [`KafkaQuestion::Topics`] and [`KafkaQuestion::Entrances`] are answered from files.
+///   Only [`KafkaQuestion::Topics`], [`KafkaQuestion::Entrances`] and [`KafkaQuestion::AnonymousWrites`] are answered from files.
 /// - **Not ready is not an error.** If Kafka does not answer, or not completely, the result is [`KafkaAnswer::NotYet`]
 ///   or [`KafkaAnswer::Loading`], with the reason. Errors concern the node: it cannot be reached, or its configuration cannot be read.
 #[async_trait]
@@ -58,7 +60,12 @@ pub enum KafkaQuestion {
     Topics,
     /// How a client gets into a broker, from the node's own files.
     Entrances,
+    /// The users' partitions that got a batch without a producer id within [`RECENT`], from the node's own files.
+    AnonymousWrites,
 }
+
+/// How long a producer counts as active after its last batch.
+pub const RECENT: Duration = Duration::from_secs(60);
 
 /// The answer to a [`KafkaQuestion`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +96,8 @@ pub enum KafkaAnswer {
     Topics(String),
     /// The broker's listeners, with credentials.
     Entrances(Entrances),
+    /// Each of those partitions, with the offset of the last such batch.
+    AnonymousWrites(Vec<(PartitionName, i64)>),
 }
 
 /// A broker as registered in the cluster.

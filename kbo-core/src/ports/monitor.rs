@@ -132,6 +132,11 @@ pub enum Waiting {
         /// How long it is.
         seconds: u64,
     },
+    /// A minute without records that a stop could lose.
+    Silence {
+        /// The topics that have got such records.
+        topics: Vec<String>,
+    },
     /// The next try of an undo at a node that does not answer.
     NextTry {
         node: NodeName,
@@ -175,6 +180,9 @@ impl fmt::Display for Waiting {
                 write!(f, "{short} to be in sync again, {leaderless} without a leader")
             }
             Waiting::Rest { seconds } => write!(f, "the cluster to rest for {seconds} s after its freeze"),
+            Waiting::Silence { topics } => {
+                write!(f, "a minute without new records in {}", crate::text::some_of(topics))
+            }
             Waiting::NextTry { node, why, seconds } => write!(f, "{node} ({why}), next try in {seconds} s"),
         }
     }

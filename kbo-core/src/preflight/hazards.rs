@@ -92,6 +92,10 @@ pub(crate) fn harmed_by(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<F
     Some(finding.on(name))
 }
 
+pub(crate) fn in_doubt(doubt: &Doubt) -> String {
+    format!("it is in doubt whether its records survive a restart: {doubt}")
+}
+
 /// The finding about a node whose start kbo doubts, with what the plan does about that.
 pub(crate) fn doubted_in(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<Finding> {
     const TRUST: &str = "if you know that the start is harmless, add --trust-restart";
@@ -99,7 +103,7 @@ pub(crate) fn doubted_in(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<
     // The plan also doubts the replacement of a container whose records have survived.
     let risk = facts.start_risk.as_ref();
     let risk = risk.filter(|risk| !risk.has_survivors || safeguard.doubted.contains(name))?;
-    let text = format!("it is in doubt whether its records survive a restart: {}", risk.doubt);
+    let text = in_doubt(&risk.doubt);
     let finding = if safeguard.doubted.contains(name) {
         let remedy = match (safeguard.saving, safeguard.exposed.is_empty()) {
             (Some(Saving::InWindow), _) => {

@@ -6,7 +6,7 @@
 use super::degraded::broken_partitions;
 use super::log_dirs::data;
 use super::topics::{Topics, unknown};
-use super::{Judge, Severity};
+use super::{Finding, FindingKind, Judge, Severity, Subject};
 use crate::inventory::{Member, Node};
 use crate::machine::Mode;
 use crate::ports::node::{ContainerState, LinkProbe, NodeFacts, PartitionState};
@@ -57,6 +57,12 @@ impl Judge<'_> {
         self.under_min_isr(&topics);
     }
 
+    fn refuse_freeze(&mut self, node: impl Subject, message: impl Into<String>) -> &mut Finding {
+        let finding = self.refuse(node, message);
+        finding.kind = FindingKind::NoFreeze;
+        finding
+    }
+
     /// A container in a restart loop may run at one moment and be gone at the next. In between it looks like any other,
     /// except that its broker never registers.
     fn restarting(&mut self, node: &Node, facts: &NodeFacts, is_fenced: bool) {
@@ -83,7 +89,8 @@ impl Judge<'_> {
                 .map_or_else(|| COLD.to_owned(), |hint| format!("{hint}; {COLD}"));
             let first =
                 super::hazards::before_a_new_pod(facts).filter(|_| node.runner() == crate::inventory::Runner::Pod);
-            self.refuse(node, error.message.clone()).advise(first.unwrap_or(hint));
+            self.refuse_freeze(node, error.message.clone())
+                .advise(first.unwrap_or(hint));
         }
         for dir in data(facts) {
             if let LinkProbe::Fails(why) = &dir.link {
@@ -91,7 +98,7 @@ impl Judge<'_> {
                     "files of {} cannot be hardlinked ({why}), and copying them would take longer than a node can be frozen",
                     dir.path
                 );
-                self.refuse(node, message).advise(COLD);
+                self.refuse_freeze(node, message).advise(COLD);
             }
         }
     }
@@ -101,11 +108,11 @@ impl Judge<'_> {
         if setup.preallocates {
             let message =
                 "its Kafka preallocates segments (log.preallocate): their length does not show where the records end";
-            self.refuse(Some(node), message).advise(COLD);
+            self.refuse_freeze(Some(node), message).advise(COLD);
         }
         if setup.remote_storage {
             let message = "its Kafka keeps closed segments in remote storage (remote.log.storage.system.enable), which cannot be captured at an instant";
-            self.refuse(Some(node), message).advise(COLD);
+            self.refuse_freeze(Some(node), message).advise(COLD);
         }
     }
 
@@ -117,7 +124,7 @@ impl Judge<'_> {
                 "segments are preallocated (preallocate), and their length does not show where the records end: {}",
                 some_of(&preallocated)
             );
-            self.refuse(None, message).advise(COLD);
+            self.refuse_freeze(None, message).advise(COLD);
         }
         let remote = topics.with(|setup| setup.remote_storage);
         if !remote.is_empty() {
@@ -125,7 +132,7 @@ impl Judge<'_> {
                 "closed segments are kept in remote storage (remote.storage.enable), which cannot be captured at an instant: {}",
                 some_of(&remote)
             );
-            self.refuse(None, message).advise(COLD);
+            self.refuse_freeze(None, message).advise(COLD);
         }
     }
 
@@ -145,7 +152,7 @@ impl Judge<'_> {
         match short.is_empty() {
             true => {
                 let text = format!("{allowed}; this does no harm while every replica is in sync");
-                self.warn(None, text);
+                self.note(None, text);
             }
             false => {
                 let text = format!(
@@ -153,7 +160,7 @@ impl Judge<'_> {
                     some_of(&short)
                 );
                 let hint = format!("wait until all are in sync, or {COLD}");
-                self.refuse(None, text).advise(hint);
+                self.refuse_freeze(None, text).advise(hint);
             }
         }
     }
@@ -176,7 +183,7 @@ impl Judge<'_> {
             true => _ = self.find(Severity::Warning, None, message),
             false => {
                 let hint = "wait until they are in sync; --allow-degraded backs up the cluster as it is";
-                self.refuse(None, message).advise(hint);
+                self.refuse_freeze(None, message).advise(hint);
             }
         }
     }

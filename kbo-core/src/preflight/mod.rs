@@ -25,7 +25,7 @@ pub use crate::finding::{Finding, FindingKind, Severity};
 pub(crate) use companions::Stack;
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
-pub(crate) use hazards::{doubted_in, harmed_by, wiped_by_its_start};
+pub(crate) use hazards::{doubted_in, harmed_by, in_doubt, wiped_by_its_start};
 pub(crate) use kafka::refuse_blind_restart;
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_tmpfs_volumes, orphaned_by_removal};

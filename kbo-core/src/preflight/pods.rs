@@ -67,7 +67,11 @@ pub(crate) fn successors<'a>(
         }
         if pod.outdated {
             let text = "its StatefulSet has an update waiting, which the new pod gets, and which no undo takes back";
-            findings.push(Finding::warning(text).on(&node.name));
+            findings.push(
+                Finding::warning(text)
+                    .on(&node.name)
+                    .of_kind(super::FindingKind::DoubtfulRestart),
+            );
         }
     }
     findings

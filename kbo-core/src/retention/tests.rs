@@ -24,6 +24,7 @@ fn aged(hours: i64) -> Candidate {
         undeletable: false,
         unreadable: false,
         instant: false,
+        mode_chosen: false,
     }
 }
 

@@ -147,13 +147,13 @@ async fn a_reformat_spares_a_cold_and_an_instant_backup_where_they_are_counted_a
         .retention;
     let mut site = Site::new(Shape::SINGLE).await;
     let together = site.orchestrator.settings.retention.replace(apart);
-    site.orchestrator.settings.mode = Mode::Instant;
+    site.orchestrator.settings.mode = Some(Mode::Instant);
     let old = [site.first.clone(), site.back_up(Outcome::Done).await.id.unwrap()];
     format(&site.cluster, "second", |_| true);
     site.cluster.write_records("new");
     for mode in [Mode::Cold, Mode::Instant].repeat(3) {
         site.cluster.clock().advance(Duration::from_hours(24));
-        site.orchestrator.settings.mode = mode;
+        site.orchestrator.settings.mode = Some(mode);
         site.back_up(Outcome::Done).await;
         assert_eq!(site.store.visible()[..2], old);
     }

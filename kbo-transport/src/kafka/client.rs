@@ -122,7 +122,10 @@ impl Attempt<'_> {
         let (mut connection, apis) = self.enter()?;
         match question {
             // The node answers `Topics` and `Entrances` from its files, and never asks for them here.
-            KafkaQuestion::Alive | KafkaQuestion::Topics | KafkaQuestion::Entrances => Ok(KafkaAnswer::Alive),
+            KafkaQuestion::Alive
+            | KafkaQuestion::Topics
+            | KafkaQuestion::Entrances
+            | KafkaQuestion::AnonymousWrites => Ok(KafkaAnswer::Alive),
             KafkaQuestion::Quorum => {
                 let version = common::<DescribeQuorumRequest>(&apis)?;
                 let body = connection.call(version, &messages::describe_quorum_request())?;

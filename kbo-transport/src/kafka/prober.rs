@@ -123,7 +123,8 @@ impl Prober {
             | KafkaQuestion::Partitions
             | KafkaQuestion::Brokers
             | KafkaQuestion::Topics
-            | KafkaQuestion::Entrances => Side::Broker,
+            | KafkaQuestion::Entrances
+            | KafkaQuestion::AnonymousWrites => Side::Broker,
         };
         let answer = self.converse(side, move |attempt| attempt.ask(question)).await?;
         Ok(answer.unwrap_or_else(KafkaAnswer::NotYet))

@@ -3,8 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use async_trait::async_trait;
+use kbo_archive::node::anonymous;
 use kbo_archive::{facts, partitions, topics};
 use kbo_core::container::Body;
 use kbo_core::inventory::Dataset;
@@ -244,6 +246,12 @@ impl NodeKafka for LocalNode {
             return blocking(move || topics::live::gather(&dirs))
                 .await
                 .map(KafkaAnswer::Topics);
+        }
+        if question == KafkaQuestion::AnonymousWrites {
+            let dirs = self.spec.dirs_of(&[Dataset::Data]);
+            return blocking(move || anonymous::recent(&dirs, SystemTime::now()))
+                .await
+                .map(KafkaAnswer::AnonymousWrites);
         }
         if question == KafkaQuestion::Entrances {
             return self.entrances().await.map(KafkaAnswer::Entrances);

@@ -38,7 +38,8 @@ impl Cluster {
         let mut config = self.config().clone();
         (config.storage.cold, config.storage.repository, config.storage.second) = (folder.join("store"), None, None);
         config.storage.is_on_second = false;
-        (config.settings.mode, config.settings.only_backs_up) = (Mode::Instant, true);
+        (config.settings.mode, config.settings.only_backs_up) = (Some(Mode::Instant), true);
+        config.settings.insists_on_cold = false;
         config.cluster = config
             .cluster
             .with_companions(vec![])
@@ -51,7 +52,7 @@ impl Cluster {
         let kbo = self.like_this(config);
         let (earlier, cluster) = (kbo.clone().open().await?, kbo.open().await?);
 
-        let lock = self.lock_as(Locking::new(PURPOSE).wait_for_lock(QUEUE)).await?;
+        let lock = self.lock_as(Locking::new(PURPOSE).wait(QUEUE)).await?;
         if earlier.needs_recovery().await == Ok(true) {
             earlier.lock(PURPOSE).await?.release().await;
         }
@@ -81,9 +82,10 @@ impl Cluster {
             )
         });
         let rested = self.unless_interrupted(preparing).await???.unwrap_or(REST);
-        let mut own = self.0.orchestrator.clone();
-        own.settings.mode = Mode::Instant;
-        let limit = own.rest_left().await.max(REST.saturating_sub(rested));
+        let own = &self.0.orchestrator;
+        // A store that cannot be read does not keep a branch from starting.
+        let listed = own.store.overview().await.unwrap_or_default();
+        let limit = own.rest_left(&listed).max(REST.saturating_sub(rested));
         if limit.as_secs() > 0 {
             self.tell(Event::Waiting {
                 limit,

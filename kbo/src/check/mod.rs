@@ -64,6 +64,7 @@ impl Cluster {
         findings.retain(|finding| !plan.findings().contains(finding));
         findings.extend_from_slice(plan.findings());
         findings.extend(schedules.obstacles(self).into_iter().map(Finding::warning));
+        findings.extend(schedules.without_mode(self, &plan).into_iter().map(Finding::warning));
         let (outcome, verdict) = match findings.len() {
             0 => (Outcome::Done, "no problems found: a backup would run"),
             _ if refuses(&findings) => (Outcome::Refused, "a backup would be refused"),

@@ -31,6 +31,7 @@ use kbo_core::config::repository::Password;
 use kbo_core::config::{Config, Storage};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, ScheduleName};
 use kbo_core::last_run::RunRecord;
+use kbo_core::machine::Operation;
 use kbo_core::plan::Mode;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, StoreError};
@@ -102,7 +103,7 @@ pub struct RunHooks {
     /// The stores that the run itself uses, if it has got so far.
     stores: Option<Stores>,
     cancel: Cancel,
-    /// How a backup of data is made, if the cluster could be opened.
+    /// The mode that a backup of data tries first, if the cluster could be opened.
     mode: Option<Mode>,
     started: Timestamp,
     runs: Vec<HookRun>,
@@ -197,7 +198,7 @@ impl Cluster {
         };
         RunHooks {
             stores,
-            mode: backs_up_data.then_some(self.config().settings.mode),
+            mode: backs_up_data.then(|| crate::mode::first_choice(self.config())),
             ..RunHooks::new(job, self.config().into(), Some(store), self.cancel().clone())
         }
     }
@@ -408,12 +409,12 @@ impl RunHooks {
         };
         let id = record.map_or(&job.restores, |run| &run.id).as_ref();
         let store = self.audience.store.display().to_string();
-        let is_instant = report.is_some_and(|report| report.operation == kbo_core::machine::Operation::InstantBackup);
-        let mode = self.mode.map(|mode| match mode {
-            Mode::Cold if is_instant => "instant",
-            Mode::Cold => "cold",
-            Mode::Instant => "instant",
-        });
+        let mode = self
+            .mode
+            .map(|first| match (report.map(|report| report.operation), first) {
+                (Some(Operation::InstantBackup), _) | (None, Mode::Instant) => "instant",
+                _ => "cold",
+            });
         let seconds = |of: fn(&RunRecord) -> Option<f64>| value(record.and_then(of).map(|time| format!("{time:.3}")));
         let result = rehearsed.map(|last| last.result().to_lowercase());
         let variables = vec![

@@ -39,7 +39,7 @@ impl Cluster {
         };
         let how = Locking::new(format!("restore {}", restore.backup.id))
             .accepts(accepts)
-            .wait_for_lock(restore.wait);
+            .wait(restore.wait);
         let mut job = Job::new(kind, config);
         job.restores = Some(restore.backup.id.clone());
         let (mut hooks, mut is_declined) = (self.hooks(job), false);

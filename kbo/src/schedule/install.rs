@@ -102,7 +102,13 @@ pub struct ScheduleFile {
 }
 
 impl Schedules {
-    /// Installs or replaces a schedule. On this machine that takes root.
+    /// The configuration as the runs of that schedule will see it.
+    pub(super) fn config_of_runs(&self, request: &InstallRequest) -> Result<Config, Error> {
+        let home = owner(&request.user, self, &mut vec![])?.map(|user| user.home);
+        config(&self.config, request, home.as_deref())
+    }
+
+    /// Installs or replaces a schedule. On this machine that takes root. Call [`Self::check_mode`] first.
     ///
     /// # Errors
     /// Fails if its runs could not work, if its files belong to something else, or if they cannot be written or enabled.
@@ -281,12 +287,20 @@ fn stays_with_its_owner(file: &Path, request: &InstallRequest, ids: Option<(u32,
 /// The configuration as the scheduled run sees it: without environment variables, and with the home directory of its
 /// user.
 fn config(file: &Path, request: &InstallRequest, home: Option<&Path>) -> Result<Config, Error> {
+    const DECISIVE: [&str; 6] = [
+        "KBO_STORAGE_COLD",
+        "KBO_STORAGE_REPOSITORY",
+        "KBO_STORAGE_RETENTION_DAYS",
+        "KBO_CLUSTER_NAME",
+        "KBO_BACKUP_MODE",
+        "KBO_RETENTION_",
+    ];
     if let Some(variable) = variables()
         .into_iter()
-        .find(|name| name == "KBO_STORAGE_COLD" || name == "KBO_CLUSTER_NAME")
+        .find(|name| DECISIVE.iter().any(|start| name.starts_with(start)))
     {
         return Err(Error::usage(format!(
-            "{variable} is set here but not for the scheduled run, which would use another store or cluster"
+            "{variable} is set here but not for the scheduled run, which would use another store, cluster, mode or retention"
         ))
         .hint(format!("put its value into {} and unset it", file.display())));
     }

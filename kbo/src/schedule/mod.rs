@@ -13,6 +13,7 @@ mod cron;
 mod folders;
 mod install;
 mod late;
+mod mode;
 mod needs;
 mod obstacles;
 mod remove;

@@ -3,6 +3,7 @@
 mod dead_restore;
 mod discovered;
 mod doubts;
+mod modes;
 mod names;
 
 use std::sync::{Mutex, PoisonError};
@@ -48,7 +49,8 @@ fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
 
 fn opened_with(config: &str, orchestrator: Orchestrator, watch: impl Fn(Event) + Send + Sync + 'static) -> Cluster {
     let program = StoreProgram::new("/nowhere", []);
-    let config = config::parse(config).unwrap();
+    let mut config = config::parse(config).unwrap();
+    config.settings = orchestrator.settings.clone();
     let nowhere = ProcessStore::new("/nowhere", program, Duration::from_secs(1), Cancel::default());
     Cluster(Arc::new(Inner {
         node_monitor: crate::transports::NodeMonitor::new(Arc::new(kbo_core::ports::monitor::Silent)),

@@ -68,7 +68,7 @@ fn of_cluster(world: &mut World) -> Result<()> {
     let report = std::thread::scope(|scope| {
         let writing = scope.spawn(|| at(&mut writer, &original, load));
         while !writing.is_finished() && data::count(&world.lab, "busy")? < Some(300) {}
-        kbo.json(&["backup", "--instant", "--wait", "15"])
+        kbo.json(&["backup", "--instant"])
     })?;
     let id = text(&report, "id")?;
     let branch = has_digest(world, &kbo, &id, &seeded)?;

@@ -12,6 +12,7 @@ mod companion;
 mod containers;
 mod crash;
 pub(crate) mod data;
+mod defaults;
 pub(crate) mod disks;
 mod docker;
 mod drill;
@@ -72,6 +73,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             refusal::CASES,
             &long(backup::CASES),
             instant::SSH_CASES,
+            defaults::SSH_CASES,
             by_hand::CASES,
             drill::SSH_CASES,
             onto_vms::CASES,
@@ -105,6 +107,7 @@ fn cases(kind: Kind) -> Vec<Case> {
             backup::DOCKER_CASES,
             power::DOCKER_CASES,
             instant::DOCKER_CASES,
+            defaults::DOCKER_CASES,
             one_engine::CASES,
             onto::CASES,
             stores::CASES,

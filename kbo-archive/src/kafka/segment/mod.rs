@@ -247,36 +247,50 @@ pub fn last_offset(header: &[u8; HEADER]) -> i64 {
 /// Positions of the last two index entries below `limit`, last first. Two, because the last one's batch may itself reach
 /// the limit.
 fn index_positions(index: &File, len: u64, base: i64, limit: i64) -> io::Result<Vec<u64>> {
-    let entries = index.metadata()?.len() / 8;
-    let read = |at: u64| -> io::Result<Option<u64>> {
+    let index = OffsetIndex::of(index, len, base, limit)?;
+    let positions = [index.position(1)?, index.position(2)?].into_iter().flatten();
+    Ok(positions.filter(|position| *position > 0).collect())
+}
+
+/// The first entries of a segment's offset index.
+pub(crate) struct OffsetIndex<'a> {
+    file: &'a File,
+    count: u64,
+    /// Length of the segment.
+    len: u64,
+}
+
+impl<'a> OffsetIndex<'a> {
+    /// Those below the offset `limit`, and within the first `len` bytes of the segment.
+    pub(crate) fn of(file: &'a File, len: u64, base: i64, limit: i64) -> io::Result<Self> {
+        let (mut count, mut high) = (0, file.metadata()?.len() / 8);
+        while count < high {
+            let middle = count + (high - count) / 2;
+            let (offset, position) = Self::entry(file, middle)?;
+            // Zeros after the last entry are space that a running Kafka has preallocated.
+            let is_used = middle == 0 || offset > 0 || position > 0;
+            if is_used && base.saturating_add(offset) < limit && position < len {
+                count = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(Self { file, count, len })
+    }
+
+    /// The position of a batch in the segment. `back` counts the entries from the last, which is 1.
+    pub(crate) fn position(&self, back: u64) -> io::Result<Option<u64>> {
+        let entry = self.count.checked_sub(back).map(|at| Self::entry(self.file, at));
+        Ok(entry.transpose()?.map(|(_, at)| at).filter(|at| *at < self.len))
+    }
+
+    fn entry(file: &File, at: u64) -> io::Result<(i64, u64)> {
         let mut bytes = [0; 8];
-        index.read_exact_at(&mut bytes, at * 8)?;
+        file.read_exact_at(&mut bytes, at * 8)?;
         let [o0, o1, o2, o3, p0, p1, p2, p3] = bytes;
-        let offset = i64::from(i32::from_be_bytes([o0, o1, o2, o3]));
-        let position = u64::from(u32::from_be_bytes([p0, p1, p2, p3]));
-        // Zeros after the last entry are space that a running Kafka has preallocated.
-        let used = at == 0 || offset > 0 || position > 0;
-        Ok((used && base.saturating_add(offset) < limit && position < len).then_some(position))
-    };
-    let (mut low, mut high) = (0, entries);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        if read(middle)?.is_some() {
-            low = middle + 1
-        } else {
-            high = middle
-        }
+        let offset = i32::from_be_bytes([o0, o1, o2, o3]);
+        Ok((offset.into(), u32::from_be_bytes([p0, p1, p2, p3]).into()))
     }
-    let mut positions = Vec::new();
-    for back in [1, 2] {
-        if low >= back
-            && let Some(position) = read(low - back)?
-            && position > 0
-        {
-            positions.push(position);
-        }
-    }
-    Ok(positions)
 }
 
 #[cfg(test)]

@@ -158,6 +158,7 @@ fn manifest(begun: Timestamp, cluster: &str) -> Result<Manifest, InvalidId> {
         committed: begun,
         window: None,
         consistency: Consistency::default(),
+        mode_chosen: false,
         caveats: vec![
             "a client has read the partitions one after the other, so they are not of one instant".to_owned(),
         ],

@@ -194,3 +194,15 @@ fn a_program_that_is_not_there_is_warned_of() {
     let warnings = installing.install(&install)["warnings"].to_string();
     assert!(!warnings.contains("does not exist"), "{warnings}");
 }
+
+#[test]
+fn a_variable_that_decides_where_backups_go_or_how_long_they_stay_refuses_the_installation() {
+    let installing = Installing::new();
+    for (variable, value) in [("KBO_RETENTION_DAYS", "365"), ("KBO_BACKUP_MODE", "cold")] {
+        let install = ["schedule", "install", "--kind", "cluster", "--at", "03:00", "--root"];
+        let mut kbo = installing.scene.command(&install);
+        let output = kbo.arg(installing.root()).env(variable, value).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(variable), "{output:?}");
+    }
+}

@@ -111,14 +111,11 @@ fn backups_are_cold_unless_said_and_no_node_is_frozen_for_longer_than_a_second()
         Config::new(&raw, None).unwrap().settings
     };
     let usual = settings(&|_| ());
-    assert_eq!(
-        (usual.mode, usual.freeze_limit),
-        (Mode::Cold, Duration::from_millis(500))
-    );
+    assert_eq!((usual.mode, usual.freeze_limit), (None, Duration::from_millis(500)));
     let instant = settings(&|raw| (raw.backup.mode, raw.limits.freeze_ms) = (Some(Mode::Instant), Some(1000)));
     assert_eq!(
         (instant.mode, instant.freeze_limit),
-        (Mode::Instant, Duration::from_secs(1))
+        (Some(Mode::Instant), Duration::from_secs(1))
     );
     for limit in [0, 49, 1001] {
         let text = refused(|raw| raw.limits.freeze_ms = Some(limit));

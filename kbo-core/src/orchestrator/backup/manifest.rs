@@ -97,6 +97,7 @@ impl Backup<'_> {
                 Some(proof) => Consistency::Instant(proof.clone()),
                 None => Consistency::Cold,
             },
+            mode_chosen: self.o.settings.chooses_mode(kind),
             caveats,
             damage: Some(state.damage.clone()),
             degraded,

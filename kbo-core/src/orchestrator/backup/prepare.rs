@@ -15,10 +15,16 @@ use crate::rotation::{PlannedRotation, RotationRequest};
 use crate::text::some_of;
 
 impl Orchestrator {
-    /// Runs the preflight of a backup and plans it. No node is stopped yet.
+    /// Runs the preflight of a backup and plans it. No node is stopped yet. It is an instant one unless the settings name a mode.
     pub async fn prepare_backup(&self, request: BackupRequest) -> Prepared {
+        let mode = self.settings.named_mode().unwrap_or(Mode::Instant);
+        self.prepare_backup_in(mode, request).await
+    }
+
+    /// The same in this mode.
+    pub async fn prepare_backup_in(&self, mode: Mode, request: BackupRequest) -> Prepared {
         let datasets = request.kind.datasets().to_vec();
-        let mode = (request.kind != BackupKind::Config).then_some(self.settings.mode);
+        let mode = (request.kind != BackupKind::Config).then_some(mode);
         // The cluster's identity is in `meta.properties`, so data directories are examined even for a backup of
         // configuration alone.
         let looked_at = [Dataset::Config, Dataset::Data];
@@ -73,7 +79,7 @@ impl Orchestrator {
             ..RotationRequest::default()
         };
         let mut candidates = self.candidates(listed, identity.clone(), used, &request);
-        candidates.push(Candidate::planned(id, kind, &self.settings));
+        candidates.push(Candidate::planned(id, kind, plan.operation, &self.settings));
         Some(self.judged(policies, &candidates, identity, &request).into())
     }
 }

@@ -30,11 +30,11 @@ fn occasion(plan: &Plan) -> &'static str {
 }
 
 impl Orchestrator {
-    fn for_safety(&self, mode: Mode) -> Self {
+    fn for_safety(&self) -> Self {
         let mut lenient = self.clone();
         let settings = &mut lenient.settings;
         (settings.allow_unclean, settings.allow_degraded, settings.is_seed) = (true, true, false);
-        (settings.mode, settings.retention) = (mode, None);
+        (settings.mode, settings.insists_on_cold, settings.retention) = (None, false, None);
         lenient
     }
 
@@ -43,7 +43,7 @@ impl Orchestrator {
         if !plan.safeguard.saves_in_window() || plan.operation.makes_backup() || !plan.stops_anything() {
             return None;
         }
-        let findings = self.for_safety(Mode::Cold).prepare_backup(REQUEST).await.findings;
+        let findings = self.for_safety().prepare_backup_in(Mode::Cold, REQUEST).await.findings;
         let is_it = |one: &Finding| {
             one.kind == FindingKind::LowSpace && one.severity == Severity::Refusal && one.node.is_none()
         };
@@ -54,9 +54,13 @@ impl Orchestrator {
 
     fn safety_backup<'a>(&'a self, mode: Mode, before: &'a Plan) -> BoxFuture<'a, Report> {
         Box::pin(async move {
-            let lenient = self.for_safety(mode);
-            self.clock.sleep(lenient.rest_left().await).await;
-            let mut backup = lenient.prepare_backup(REQUEST).await;
+            let lenient = self.for_safety();
+            let mut backup = lenient.prepare_backup_in(mode, REQUEST).await;
+            // The operator has asked for the restart of some nodes, and not for a stop of all.
+            if !self.settings.allow_restart {
+                let way_out = "--trust-restart does without this backup";
+                lenient.spare_producers(&mut backup, way_out).await;
+            }
             backup.facts.occasion = Some(occasion(before));
             lenient.execute_under(backup, None, &lenient).await
         })
@@ -95,10 +99,10 @@ impl Orchestrator {
 impl Backup<'_> {
     /// Makes it by steps of this run, while all nodes are down. The facts are new, because a recovery has none.
     pub(crate) async fn save_at_rest(&self, id: BackupId) -> Result<(), Halt> {
-        let lenient = self.o.for_safety(Mode::Cold);
+        let lenient = self.o.for_safety();
         let Prepared {
             mut plan, mut facts, ..
-        } = lenient.prepare_backup(REQUEST).await;
+        } = lenient.prepare_backup_in(Mode::Cold, REQUEST).await;
         self.o.monitor.event(MonitorEvent::Phase(Phase::Archiving));
         (plan.run, plan.backup) = (self.run.id().clone(), Some((id.clone(), REQUEST.kind)));
         (facts.prior, facts.occasion) = (self.facts.prior.clone(), Some(occasion(self.plan)));

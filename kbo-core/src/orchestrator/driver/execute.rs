@@ -51,6 +51,7 @@ impl Orchestrator {
                 prepared.findings.insert(0, refusal);
                 return refused(prepared);
             }
+            Box::pin(self.await_rest(&mut prepared)).await;
             prepared.plan.unhealthy = Box::pin(self.unhealthy(&prepared)).await;
             if self.cancel.is_asked() {
                 return unstarted(prepared, Outcome::Interrupted, INTERRUPTED, None);

@@ -46,7 +46,7 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
         Phase::RolledBack if kept => Outcome::Attention,
         Phase::RolledBack if results.interrupted && results.failures.is_empty() => Outcome::Interrupted,
         Phase::RolledBack if planted::is(Planted::DoneThoughFailed) => Outcome::Done,
-        Phase::RolledBack if backup.is_refused && results.failures.len() == 1 => Outcome::Refused,
+        Phase::RolledBack if (backup.is_refused || harm.is_refused) && results.failures.len() == 1 => Outcome::Refused,
         Phase::RolledBack => Outcome::Failed,
         // The run has not begun, since its journal cannot be written.
         Phase::Refused if !results.failures.is_empty() => Outcome::Failed,
@@ -270,7 +270,7 @@ fn verdict(
             )
         }
         Outcome::Refused if !report.failures.is_empty() => {
-            format!("{what} refused, nothing was stopped: {first}{}", attention(report))
+            format!("{what} refused, Kafka was not stopped: {first}{}", attention(report))
         }
         Outcome::Refused => format!("{what} refused, nothing was touched"),
         Outcome::Usage | Outcome::Locked => what,

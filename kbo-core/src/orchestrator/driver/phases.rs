@@ -49,7 +49,12 @@ impl Run<'_> {
 
     /// Runs the steps in the plan's order, one at a time except within a group.
     async fn one_by_one(&self, planned: &PlannedPhase, section: &Section) -> Result<(), Halt> {
+        let mut may_have_producers = planned.phase == Phase::Stopping;
         for part in self.plan.parts(&planned.steps).collect::<Vec<_>>() {
+            if may_have_producers && self.plan.companion_of(&part[0]).is_none() {
+                Box::pin(self.harm().await_silence()).await?;
+                may_have_producers = false;
+            }
             self.unless_interrupted(planned.phase)?;
             if part.iter().any(|step| self.stops_controller(step)) {
                 self.checks(section.guards, part).await?;

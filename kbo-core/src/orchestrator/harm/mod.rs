@@ -4,6 +4,7 @@ mod baseline;
 mod growth;
 mod new_containers;
 mod ports;
+mod producers;
 mod safeguard;
 mod wipes;
 
@@ -33,6 +34,8 @@ pub(crate) struct HarmState {
     is_replaced: bool,
     /// What shows that a start has wiped data.
     pub(super) wipe: Option<String>,
+    /// Whether the run has ended before it did anything to Kafka, because producers could have lost records.
+    pub(super) is_refused: bool,
     /// Nodes that have wiped restored data. The undo gives them their own back, and leaves them down.
     wipers: BTreeSet<NodeName>,
     /// Why the last comparison has not shown all records.

@@ -23,14 +23,41 @@ fn backups_of_configuration_keep_their_own_policy() {
 
 #[test]
 fn a_planned_backup_is_instant_if_it_freezes_the_cluster() {
-    let is_instant = |kind, mode| {
+    let planned = |kind, operation, mode| {
         let settings = Settings {
             mode,
             ..Settings::default()
         };
-        Candidate::planned(BackupId::at(now()), kind, &settings).instant
+        let planned = Candidate::planned(BackupId::at(now()), kind, operation, &settings);
+        (planned.instant, planned.mode_chosen)
     };
-    assert!(is_instant(BackupKind::Cluster, Mode::Instant));
-    assert!(!is_instant(BackupKind::Cluster, Mode::Cold));
-    assert!(!is_instant(BackupKind::Config, Mode::Instant));
+    let (cluster, cold) = (BackupKind::Cluster, Some(crate::plan::Mode::Cold));
+    assert_eq!(planned(cluster, Operation::InstantBackup, None), (true, true));
+    assert_eq!(planned(cluster, Operation::ColdBackup, cold), (false, false));
+    assert_eq!(planned(BackupKind::Config, Operation::HotBackup, None), (false, false));
+}
+
+#[test]
+fn a_backup_whose_mode_kbo_chose_stays_while_either_table_keeps_it() {
+    let [short, long] = [1, 14].map(|days| {
+        [Policy {
+            days,
+            ..Policy::default()
+        }; 2]
+    });
+    for (cold, instant, is_instant) in [(long, short, true), (short, long, false)] {
+        let policies = Policies {
+            by_mode: Some(ByMode { cold, instant }),
+            ..Policies::default()
+        };
+        let candidates = [(20, true), (6, false), (5, true), (0, true)].map(|(days, mode_chosen)| Candidate {
+            instant: is_instant,
+            mode_chosen,
+            ..aged(24 * days)
+        });
+        let decisions = decide(now(), &policies, &candidates);
+        let kept = Vec::from_iter(decisions.iter().map(|decision| decision.keep));
+        assert_eq!(kept, [false, false, true, true]);
+        assert_eq!(decisions[0].reasons, ["older than 14 days"]);
+    }
 }

@@ -1,27 +1,8 @@
-//! The mode of a backup whose start is in doubt.
+//! The backups that kbo makes before a start that is in doubt.
+
+use kbo_core::hazard::Suspicion;
 
 use super::*;
-
-#[tokio::test]
-async fn a_backup_in_doubt_is_an_instant_one_unless_the_nodes_cannot_be_frozen() {
-    for (is_refused, fails) in [(false, false), (true, false), (false, true)] {
-        let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
-        fake.with_all(|node| {
-            node.start_risk = Some(kbo_testing::doubtful_start(true));
-            (node.no_freezer, node.cannot_freeze) = (is_refused, fails);
-        });
-        let session = opened(&fake, &store).0.lock("backup").await.unwrap();
-        let plan = session.plan_backup(BackupKind::Cluster).await.unwrap();
-        let report = session.run(plan).await;
-        let is_told = format!("{:?} {:?}", report.findings, report.warnings).contains("the backup is a cold one");
-        let found = (report.outcome, report.operation == Operation::ColdBackup, is_told);
-        assert_eq!(
-            found,
-            (Outcome::Done, is_refused || fails, is_refused || fails),
-            "{report:#?}"
-        );
-    }
-}
 
 #[tokio::test]
 async fn latest_is_the_backup_before_a_wiping_restart_but_not_that_before_a_restore() {
@@ -36,4 +17,33 @@ async fn latest_is_the_backup_before_a_wiping_restart_but_not_that_before_a_rest
     cluster.lock("restore").await.unwrap().run(plan).await;
     assert_eq!(store.visible().len(), 2);
     assert_eq!(cluster.find("latest", Wanted::Whole).await.unwrap().id, saved.id);
+}
+
+#[tokio::test]
+async fn a_backup_stays_after_a_restart_whose_script_may_yet_delete_a_topic() {
+    for (suspicion, stays) in [(Suspicion::Removal, 0), (Suspicion::Deletion, 1)] {
+        let (fake, store) = (FakeCluster::new(Shape::SINGLE), MemoryStore::default());
+        let mut risk = kbo_testing::doubtful_start(true);
+        (risk.doubt.suspicion, risk.has_survivors) = (suspicion, false);
+        fake.with_all(|node| node.start_risk = Some(risk.clone()));
+        let cluster = opened(&fake, &store).0;
+        let plan = cluster.plan_power(crate::Power::restart()).await.unwrap();
+        let report = cluster.lock("restart").await.unwrap().run(plan).await;
+        assert_eq!(store.visible().len(), stays, "{report:#?}");
+    }
+}
+
+#[tokio::test]
+async fn the_restart_of_one_node_does_not_stop_all_under_a_producer_without_an_id() {
+    let (fake, store) = (FakeCluster::new(Shape::COMBINED), MemoryStore::default());
+    fake.with_all(|node| (node.start_risk, node.no_freezer) = (Some(kbo_testing::doubtful_start(true)), true));
+    fake.writes_anonymously("orders", None);
+    let cluster = opened(&fake, &store).0;
+    let plan = cluster.plan_power(crate::Power::rolling_restart()).await.unwrap();
+    let report = cluster.lock("restart").await.unwrap().run(plan).await;
+    assert_eq!(report.outcome, Outcome::Refused, "{report:#?}");
+    assert!(
+        format!("{report:?}").contains("could lose records of orders"),
+        "{report:#?}"
+    );
 }

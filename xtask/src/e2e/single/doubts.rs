@@ -1,4 +1,4 @@
-//! A start that removes all that it can reach, as root, and only while a file asks for that.
+//! Starts that kbo doubts. Most remove all that they can reach, as root, and only while a file asks for that.
 
 use std::fs;
 
@@ -22,6 +22,7 @@ pub(super) const CASES: &[Case] = &[
         wiped(scene, "/tmp", "services: {kafka: {restart: 'no'}}")
     })
     .long(),
+    Case::new("doubt_a_script_that_deletes_a_topic_gets_no_restart_unasked", deleted).long(),
 ];
 
 const AROUND: &str = "
@@ -93,7 +94,7 @@ fn wiped(scene: &Scene, reach: &str, layout: &str) -> Result<()> {
 
     renew()?;
     let (records, started) = (project.produce("orders")?, project.state("StartedAt")?);
-    kbo.expect(0, &["backup"])?
+    kbo.expect(0, &["backup", "--name", "doubted"])?
         .says("an instant one, because it is in doubt")?;
     ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
     let count = || anyhow::Ok(kbo.json(&["list"])?["data"].as_array().map(Vec::len));
@@ -102,4 +103,24 @@ fn wiped(scene: &Scene, reach: &str, layout: &str) -> Result<()> {
     kbo.expect(0, &["start"])?;
     ensure!(count()? == before, "a harmless start has left a backup");
     project.has(&records)
+}
+
+fn deleted(scene: &mut Scene) -> Result<()> {
+    let delete = "/opt/kafka/bin/kafka-topics.sh --bootstrap-server localhost:19092 --delete --topic orders";
+    let script = format!("[ -e /tmp/begun ] && (sleep 10; {delete}) & touch /tmp/begun; exec /etc/kafka/docker/run");
+    let start = format!("services: {{kafka: {{command: [bash, -c, '{script}']}}}}");
+    let project = Project::filled(scene, Image::APACHE, &[&start])?;
+    let (kbo, started, records) = (&project.kbo, project.state("StartedAt")?, project.records("orders")?);
+    project.produce("other")?;
+    kbo.expect(0, &["backup"])?;
+    kbo.expect(0, &["backup", "--name", "seed"])?.says("kafka-topics.sh")?;
+    kbo.expect(3, &["restore", "seed", "--topic", "other", "--yes"])?
+        .says("kafka-topics.sh")?
+        .says("--allow-restart")?;
+    ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
+    project.has(&records)?;
+
+    // The other topic survives this start, and that must not end the doubt.
+    kbo.expect(0, &["restart"])?.says("stays")?;
+    kbo.expect(0, &["check"])?.says("in doubt").map(drop)
 }

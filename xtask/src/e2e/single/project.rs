@@ -11,8 +11,7 @@ use crate::e2e::kbo::Kbo;
 use crate::lab::{self, Image, Single};
 
 pub(super) const RESTORE: &[&str] = &["restore", "latest", "--yes"];
-/// kbo freezes a cluster at most every ten seconds, and a step between two backups may take less.
-pub(super) const INSTANT: &[&str] = &["backup", "--instant", "--wait", "15"];
+pub(super) const INSTANT: &[&str] = &["backup", "--instant"];
 
 /// Takes its name and port from the scene's node. Dropping it removes its containers and volumes.
 pub(super) struct Project<'a> {

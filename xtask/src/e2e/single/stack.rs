@@ -32,7 +32,7 @@ pub(super) const CASES: &[Case] = &[
 ];
 
 const COLD: &[&str] = &["backup", "--with-data", "postgres"];
-const INSTANT: &[&str] = &["backup", "--with-data", "postgres", "--instant", "--wait", "15"];
+const INSTANT: &[&str] = &["backup", "--with-data", "postgres", "--instant"];
 const COMPANIONS: [&str; 3] = ["postgres", "connect", "writer"];
 /// The job that has ended, and the service that has opted out.
 const BYSTANDERS: &[&str] = &["register", "dashboard"];

@@ -39,7 +39,7 @@ pub(super) const CASES: &[Case] = &[
 
 const NAME: &str = "seeded";
 const COLD: &[&str] = &["backup", "--name", NAME];
-const INSTANT: &[&str] = &["backup", "--name", NAME, "--instant", "--wait", "15"];
+const INSTANT: &[&str] = &["backup", "--name", NAME, "--instant"];
 
 /// What precedes the name of a phase in kbo's log, when the phase begins.
 const BEGINS: &str = "phase phase=";

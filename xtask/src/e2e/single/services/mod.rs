@@ -181,7 +181,7 @@ impl Site {
     /// Makes a backup with these options, writes more, restores it, and compares the records.
     fn goes_back(&mut self, options: &[&str]) -> Result<()> {
         let before = self.digest()?;
-        let id = text(&self.kbo.json(&[&["backup", "--wait", "15"], options].concat())?, "id")?;
+        let id = text(&self.kbo.json(&[&["backup"], options].concat())?, "id")?;
         self.produce()?;
         self.kbo.expect(0, &["restore", &id, "--yes"])?;
         self.serves(&before, &format!("the restore of a backup {options:?}"))
