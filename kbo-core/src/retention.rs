@@ -81,18 +81,26 @@ impl Policies {
         }
     }
 
-    /// Each policy, with the backups that it governs. A backup whose mode kbo has chosen counts as cold and as instant.
+    /// Each policy, with the backups that it governs. A backup whose mode kbo has chosen counts as cold and as instant. The others are
+    /// also counted without it, so that it pushes none of them out.
     fn groups(&self) -> impl Iterator<Item = (&Policy, impl Fn(&Candidate) -> bool + Copy)> {
         let is_apart = self.by_mode.is_some();
-        let group = move |kind, is_instant| {
+        let group = move |kind, (is_instant, with_chosen)| {
             let governs = move |one: &Candidate| {
-                one.kind == kind && (is_apart && one.mode_chosen || (is_apart && one.instant) == is_instant)
+                let is_of_mode = if one.mode_chosen {
+                    with_chosen
+                } else {
+                    one.instant == is_instant
+                };
+                one.kind == kind && (is_of_mode || !is_apart)
             };
             (self.of_mode(kind, is_instant), governs)
         };
+        let modes = [(false, true), (true, true), (false, false), (true, false)];
+        let modes = modes.into_iter().take(if is_apart { modes.len() } else { 1 });
         BackupKind::ALL
             .into_iter()
-            .flat_map(move |kind| [group(kind, false), group(kind, true)])
+            .flat_map(move |kind| modes.clone().map(move |mode| group(kind, mode)))
     }
 
     /// Each kind of backup expires by its own policy.

@@ -24,7 +24,7 @@ use crate::plan::Runner;
 use crate::serving::of_files;
 use crate::{BackupKind, Cluster, Error, Event, Plan};
 
-const WAY_OUT: &str = "to stop the cluster all the same, add --cold";
+const WAY_OUT: &str = "with --cold, `kbo backup` stops the cluster all the same";
 const IMPOSSIBLE: &str = "an instant backup is impossible:";
 
 /// The mode that a backup of a running cluster tries first.
@@ -56,7 +56,8 @@ impl Cluster {
         }
         let (states, unreached) = self.unless_interrupted(self.states()).await?;
         if unreached.is_empty() && !states.values().any(|state| state.is_up()) {
-            return self.plan_in(Mode::Cold, kind).await;
+            // It may come up before preflight looks.
+            return self.plan_harmless_stop(kind, WAY_OUT).await;
         }
         match first {
             Mode::Instant => self.plan_freeze_first(kind).await,
@@ -82,7 +83,8 @@ impl Cluster {
             let reaches = |name| cold.nodes().get(name).is_some_and(Result::is_ok) && instant.nodes()[name].is_err();
             one.kind == FindingKind::NoFreeze || one.node.as_ref().is_some_and(reaches)
         };
-        let obstacles = Vec::from_iter(instant.refusals().filter(is_own).cloned());
+        let mut obstacles = Vec::from_iter(instant.refusals().filter(is_own).cloned());
+        obstacles.iter_mut().for_each(|one| one.kind = FindingKind::NoFreeze);
         if obstacles.is_empty() {
             return Ok(instant);
         }
@@ -103,7 +105,7 @@ impl Cluster {
         let companions = companions_with_data(self.config());
         if !companions.is_empty() {
             let way_out = format!(
-                "{WAY_OUT}; or add --instant, which saves the data of {} as a power cut would leave them",
+                "{WAY_OUT}; with --instant, it saves the data of {} as a power cut would leave them",
                 some_of(&companions)
             );
             let mut cold = self.plan_harmless_stop(kind, &way_out).await?;
@@ -112,7 +114,7 @@ impl Cluster {
                 finding.hint = finding
                     .hint
                     .take()
-                    .map(|hint| format!("add --instant, which needs no stop; {hint}"));
+                    .map(|hint| format!("with --instant, `kbo backup` needs no stop; {hint}"));
             }
             return Ok(cold);
         }
@@ -230,7 +232,7 @@ pub(crate) fn opens_for_freeze(config: &Config) -> bool {
 fn is_harm(finding: &Finding) -> bool {
     matches!(
         finding.kind,
-        FindingKind::HarmfulRestart | FindingKind::DoubtfulRestart | FindingKind::AnonymousWrites
+        FindingKind::HarmfulRestart | FindingKind::DoubtfulRestart | FindingKind::LossyStop
     )
 }
 

@@ -38,6 +38,9 @@ pub(crate) struct Safeguard {
     /// The nodes that get a snapshot before they start on their own data.
     pub(crate) snapshots: BTreeSet<NodeName>,
     pub(crate) saving: Option<Saving>,
+    /// Whether the backup before the run may be a cold one. A restart of some nodes does not ask for a stop of the others.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_stop_all: bool,
     /// The backup that was made before the run.
     pub(crate) backup: Option<BackupId>,
     /// Set if the run is refused where its stops could lose what producers write. It says how to get past that refusal.
@@ -132,6 +135,8 @@ impl Plan {
             safeguard.saving = Some(Saving::InWindow);
         } else if !is_whole && !has_own_copy && !safeguard.doubted.is_empty() {
             safeguard.saving = Some(Saving::Ahead);
+            // In doubt, a restore of topics runs only if the operator has accepted the harm of a restart.
+            safeguard.may_stop_all = nodes.len() == 1 || self.topics.is_some();
         }
         self.safeguard = safeguard;
         if self.archives_in_window() {
@@ -149,8 +154,10 @@ impl Plan {
         let safeguard = &self.safeguard;
         let fallback = if safeguard.exposed.is_empty() {
             "if that is possible"
-        } else {
+        } else if safeguard.may_stop_all {
             "or else a cold one of the whole cluster"
+        } else {
+            "or else refuse"
         };
         let ahead =
             (safeguard.saving == Some(Saving::Ahead)).then(|| format!("first make an instant backup, {fallback}"));

@@ -109,9 +109,10 @@ pub(crate) fn doubted_in(plan: &Plan, node: &Node, facts: &NodeFacts) -> Option<
             (Some(Saving::InWindow), _) => {
                 "No copy on the node would be safe, so kbo saves them to the store before the start, and the window is longer"
             }
-            (Some(Saving::Ahead), false) => {
+            (Some(Saving::Ahead), false) if safeguard.may_stop_all => {
                 "kbo first makes an instant backup, or else a cold one of the whole cluster"
             }
+            (Some(Saving::Ahead), false) => "kbo first makes an instant backup, and refuses if it cannot",
             (Some(Saving::Ahead), true) | (None, _) => "kbo keeps them where the start cannot reach them",
         };
         Finding::warning(format!("{text}. {remedy}")).hint(TRUST)

@@ -39,7 +39,6 @@ impl Cluster {
         (config.storage.cold, config.storage.repository, config.storage.second) = (folder.join("store"), None, None);
         config.storage.is_on_second = false;
         (config.settings.mode, config.settings.only_backs_up) = (Some(Mode::Instant), true);
-        config.settings.insists_on_cold = false;
         config.cluster = config
             .cluster
             .with_companions(vec![])

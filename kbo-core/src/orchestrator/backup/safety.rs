@@ -56,17 +56,12 @@ impl Orchestrator {
         Box::pin(async move {
             let lenient = self.for_safety();
             let mut backup = lenient.prepare_backup_in(mode, REQUEST).await;
-            // The operator has asked for the restart of some nodes, and not for a stop of all.
-            if !self.settings.allow_restart {
-                let way_out = "--trust-restart does without this backup";
-                lenient.spare_producers(&mut backup, way_out).await;
-            }
             backup.facts.occasion = Some(occasion(before));
             lenient.execute_under(backup, None, &lenient).await
         })
     }
 
-    /// Makes it as a run of its own: an instant one, or a cold one if nothing else keeps the records safe. The error is the report of
+    /// Makes it as a run of its own: an instant one, or a cold one if the plan allows that and nothing else keeps the records safe. The error is the report of
     /// a backup after which the run must not begin.
     pub(crate) async fn save_ahead(&self, prepared: &mut Prepared, freezing: &Self) -> Result<(), Box<Report>> {
         let is_needed = !prepared.plan.safeguard.exposed.is_empty();
@@ -77,7 +72,7 @@ impl Orchestrator {
             prepared.findings.push(Finding::warning(text));
             return Ok(());
         }
-        if is_impossible {
+        if is_impossible && prepared.plan.safeguard.may_stop_all {
             report = self.safety_backup(Mode::Cold, &prepared.plan).await;
             // The run would take these starts for somebody else's.
             let facts = &mut prepared.facts;

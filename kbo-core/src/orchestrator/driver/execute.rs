@@ -154,7 +154,7 @@ fn unsaved(mut prepared: Prepared, backup: Report) -> Report {
     };
     let mut verdict = format!("not begun, because kbo backs the records up first: {}", backup.verdict);
     if backup.id.is_none() {
-        verdict += "; if you know that the start is harmless, --trust-restart does without that backup";
+        verdict += "; after a `kbo backup --cold`, or if you know that the start is harmless, --trust-restart does without that backup";
     }
     prepared.findings.splice(..0, backup.findings);
     Report {

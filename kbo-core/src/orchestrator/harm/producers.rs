@@ -19,7 +19,7 @@ use crate::ports::kafka::RECENT;
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError};
 use crate::ports::topics::PartitionName;
-use crate::preflight::{Finding, FindingKind, Severity, in_doubt};
+use crate::preflight::{Finding, FindingKind, Severity, Topics, in_doubt};
 use crate::text::some_of;
 
 /// Time between two looks. The first one lets the last requests of the companions reach the logs.
@@ -46,12 +46,6 @@ impl Orchestrator {
                 ));
             }
         }
-        self.spare_producers(prepared, way_out).await;
-    }
-
-    /// The part of [`Self::demand_harmless_stop`] that is about producers.
-    pub(crate) async fn spare_producers(&self, prepared: &mut Prepared, way_out: &str) {
-        let Prepared { plan, findings, facts } = prepared;
         if self.cluster.brokers().len() > 1 && !self.stopped_brokers(plan).is_empty() {
             plan.safeguard.spares_producers = Some(way_out.to_owned());
             let finding = match self.anonymous_writes(plan, facts).await {
@@ -62,7 +56,10 @@ impl Orchestrator {
                 Ok(writes) => Some(Finding::refusal(risk(&writes)).hint(remedy(way_out)).of_clients()),
                 Err(error) => Some(Finding::refusal(unknown(&error)).hint(way_out)),
             };
-            findings.extend(finding.map(|finding| finding.of_kind(FindingKind::AnonymousWrites)));
+            let lagging = at_risk_of_election(facts)
+                .map(|text| Finding::refusal(text).hint(format!("wait until they are in sync; {way_out}")));
+            let found = finding.into_iter().chain(lagging);
+            findings.extend(found.map(|finding| finding.of_kind(FindingKind::LossyStop)));
         }
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     }
@@ -136,6 +133,20 @@ impl Harm<'_> {
         }
         Err(wrong(risk(&writes), remedy(way_out)))
     }
+}
+
+/// Once the replicas in sync have stopped, an unclean election makes one that lags the leader. Then even `acks=all` loses records.
+fn at_risk_of_election(facts: &Facts) -> Option<String> {
+    let topics = Topics::of(&facts.nodes);
+    let partitions = facts.partitions.iter().flatten();
+    let lagging = partitions.filter(|one| one.isr.len() < one.replicas.len() && topics.elects_uncleanly(one));
+    let names = Vec::from_iter(lagging.map(ToString::to_string));
+    (!names.is_empty()).then(|| {
+        format!(
+            "a stop could lose records of {}: replicas are out of sync, and unclean.leader.election.enable may make one of them the leader",
+            some_of(&names)
+        )
+    })
 }
 
 fn stops_companions(plan: &Plan) -> bool {

@@ -1,7 +1,8 @@
 //! Carries out the plan's safeguard. Every start of a run and of its undo passes [`Harm::clear_start`].
 //!
 //! A run that starts only some nodes in doubt is preceded by an instant backup. A cold backup of the whole cluster takes its place only if
-//! an instant one is impossible, no copy on the nodes would be safe, and no producer can lose records by the stop. Either lacks what is written between it and the stop.
+//! an instant one is impossible, no copy on the nodes would be safe, and the plan allows it. Either lacks what is written between it and
+//! the stop.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ impl Orchestrator {
         rotation: &mut Rotation,
         of_this_run: Option<&BackupId>,
     ) -> Vec<(&dyn BackupStore, BackupId, Verdict)> {
-        let mut found = vec![];
+        let (mut found, mut whole) = (vec![], vec![]);
         for (_, is_counted) in counted_together(policies) {
             let of_kind = || (0..candidates.len()).filter(|at| is_counted(&candidates[*at]));
             let best = of_kind().map(|at| candidates[at].condition).max();
@@ -65,8 +65,15 @@ impl Orchestrator {
                 Place::Repository { added: None }
             };
             let store = self.store.part(place).unwrap_or(&*self.store);
+            // A backup can be the last one of several groups.
+            if whole.contains(&(id, place)) {
+                continue;
+            }
             let why = match self.read_in_full(store, id).await {
-                Read::Whole => continue,
+                Read::Whole => {
+                    whole.push((id, place));
+                    continue;
+                }
                 Read::Unreliable(why, verdict) => {
                     found.extend(verdict.map(|verdict| (store, id.clone(), verdict)));
                     why

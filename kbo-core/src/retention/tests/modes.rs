@@ -61,3 +61,27 @@ fn a_backup_whose_mode_kbo_chose_stays_while_either_table_keeps_it() {
         assert_eq!(decisions[0].reasons, ["older than 14 days"]);
     }
 }
+
+#[test]
+fn backups_whose_mode_kbo_chose_do_not_push_out_a_cold_one() {
+    let last_two = [Policy {
+        days: 1,
+        keep_last: 2,
+        ..Policy::default()
+    }; 2];
+    let by_mode = Some(ByMode {
+        cold: last_two,
+        instant: last_two,
+    });
+    let policies = Policies {
+        by_mode,
+        ..Policies::default()
+    };
+    let candidates = [(6, false), (5, false), (4, true), (3, true), (2, true)].map(|(days, is_chosen)| Candidate {
+        instant: is_chosen,
+        mode_chosen: is_chosen,
+        ..aged(24 * days)
+    });
+    let kept = Vec::from_iter(decide(now(), &policies, &candidates).iter().map(|one| one.keep));
+    assert_eq!(kept, [true, true, false, true, true]);
+}

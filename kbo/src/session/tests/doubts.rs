@@ -34,16 +34,15 @@ async fn a_backup_stays_after_a_restart_whose_script_may_yet_delete_a_topic() {
 }
 
 #[tokio::test]
-async fn the_restart_of_one_node_does_not_stop_all_under_a_producer_without_an_id() {
+async fn a_rolling_restart_does_not_stop_the_whole_cluster_for_its_backup() {
     let (fake, store) = (FakeCluster::new(Shape::COMBINED), MemoryStore::default());
     fake.with_all(|node| (node.start_risk, node.no_freezer) = (Some(kbo_testing::doubtful_start(true)), true));
-    fake.writes_anonymously("orders", None);
     let cluster = opened(&fake, &store).0;
     let plan = cluster.plan_power(crate::Power::rolling_restart()).await.unwrap();
     let report = cluster.lock("restart").await.unwrap().run(plan).await;
     assert_eq!(report.outcome, Outcome::Refused, "{report:#?}");
     assert!(
-        format!("{report:?}").contains("could lose records of orders"),
+        format!("{report:?}").contains("--trust-restart does without"),
         "{report:#?}"
     );
 }

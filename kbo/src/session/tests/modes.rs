@@ -106,3 +106,16 @@ async fn with_a_companions_data_only_that_companions_records_may_lack_a_producer
     fake.with("x1", |node| node.start_risk = Some(kbo_testing::doubtful_start(true)));
     assert_refused(backup(&fake, |_| ()).await, &["in doubt", "--cold", "--instant"]);
 }
+
+#[tokio::test]
+async fn no_stop_is_harmless_while_an_unclean_election_could_choose_a_replica_that_lags() {
+    let fake = FakeCluster::new(Shape::THREE_AND_THREE);
+    fake.with_all(|node| node.unclean_elections = true);
+    let (cluster, _) = opened(&fake, &MemoryStore::default());
+    let stop = crate::Power::stop().only(&["b3".parse().unwrap()]);
+    let plan = cluster.plan_power(stop).await.unwrap();
+    cluster.lock("stop").await.unwrap().run(plan).await;
+    fake.clock().advance(Duration::from_secs(600));
+    let lenient = |settings: &mut Settings| settings.allow_degraded = true;
+    assert_refused(backup(&fake, lenient).await, &["a stop could lose records of orders-0"]);
+}

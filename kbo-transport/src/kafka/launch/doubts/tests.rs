@@ -108,6 +108,7 @@ fn kafkas_own_tools_are_a_doubt_if_they_delete_or_reset() {
         "for name in $(cat /topics); do kafka-topics.sh --create --topic $name; done",
         "until kafka-topics.sh --bootstrap-server $(hostname):9092 --list; do sleep 1; done",
         "kafka-configs.sh --alter --entity-type users --entity-name a --add-config SCRAM-SHA-256=[password=b]",
+        "kafka-configs.sh --bootstrap-server $(hostname):9092 --alter --entity-name $(cat /user) --add-config a=b",
         "kafka-acls.sh --add --allow-principal User:a --operation Delete --topic orders",
         "kafka-console-producer.sh --topic reset --property parse.key=true </seed.txt",
         "kafka-server-start.sh /x.properties --override delete.topic.enable=true --override log.retention.hours=1",

@@ -13,6 +13,10 @@ const COMMANDS: &str =
 /// Options that say what a tool does, so that its other arguments cannot make it delete.
 const HARMLESS: &str = "--create --list --describe --add";
 
+/// Options whose values scripts often take from variables or programs.
+const WITH_VALUE: &str =
+    "--bootstrap-server --bootstrap-controller --command-config --entity-name --topic --group --add-config";
+
 /// `words` begins with the tool, or with the program that runs its class.
 pub(super) fn may_delete(words: &[String]) -> bool {
     let runs_class = has("java kafka-run-class kafka-run-class.sh", base(&words[0]));
@@ -31,8 +35,9 @@ pub(super) fn may_delete(words: &[String]) -> bool {
             // A short retention is the usual way to empty a topic.
             || is_named("config") && (word.contains("retention.") || word.contains("cleanup.policy"))
     };
+    let is_value = |at: usize| at > 0 && has(WITH_VALUE, arguments[at - 1]);
     let is_open = is_named("topic group config acl")
-        && arguments.iter().any(|word| word.starts_with(UNKNOWN))
+        && (0..arguments.len()).any(|at| arguments[at].starts_with(UNKNOWN) && !is_value(at))
         && !arguments.iter().any(|word| has(HARMLESS, word));
     is_named("delete reset") || is_open || arguments.iter().any(deletes)
 }

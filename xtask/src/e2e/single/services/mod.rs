@@ -216,13 +216,13 @@ pub(crate) fn windows(pairs: usize) -> Result<Vec<[f64; 2]>> {
         let mut site = Site::running(&Scene::new(&Single::prepare()?, &program)?, 3)?;
         site.client("produce --topic orders --size 1000 --bytes 200000000")?;
         let window = |command: &str| {
-            let seconds = site.kbo.json(&[command])?["data"]["window_seconds"].as_f64();
+            let seconds = site.kbo.json(&Vec::from_iter(command.split(' ')))?["data"]["window_seconds"].as_f64();
             seconds.context("the run has no window")
         };
         // The first restart also finishes the work that the load has caused.
         window("restart")?;
         (0..pairs)
-            .map(|_| Ok([window("restart")?, window("backup")?]))
+            .map(|_| Ok([window("restart")?, window("backup --cold")?]))
             .collect()
     })
 }

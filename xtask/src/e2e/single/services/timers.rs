@@ -30,7 +30,10 @@ pub(super) fn prove(scene: &mut Scene) -> Result<()> {
     // The timer starts a cold backup, which stops and starts the service from inside its sandbox.
     let invocation = || machine.sh("systemctl show -P InvocationID kafka");
     let first = invocation()?;
-    install(&format!("--calendar '{}'", machine.sh("date -d '5 seconds' +%T")?))?;
+    install(&format!(
+        "--cold --calendar '{}'",
+        machine.sh("date -d '5 seconds' +%T")?
+    ))?;
     machine.await_that(&format!(
         "[ -s /var/told/all ] && [ $(systemctl show -P MainPID {JOB}) = 0 ]"
     ))?;
