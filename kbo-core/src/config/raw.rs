@@ -255,7 +255,8 @@ pub struct RawKafka {
 #[serde(deny_unknown_fields)]
 pub struct RawBackup {
     /// `cold` stops the cluster in order and starts it again. `instant` freezes all nodes at once for some
-    /// milliseconds, which clients notice as one slow response. Default: cold, but instant if a node might not survive a restart.
+    /// milliseconds, which clients notice as one slow response. By default kbo chooses: usually instant, and cold only where a
+    /// stop is harmless.
     pub mode: Option<Mode>,
     /// Back up a cluster even if a broker is dead, a log dir is offline or partitions have no leader. The backup is
     /// marked as degraded. Default false.

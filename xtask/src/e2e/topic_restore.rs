@@ -154,7 +154,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 fn cold(world: &mut World) -> Result<()> {
-    exactly(world, &world.kbo.clone(), "backup --parallel 3")
+    exactly(world, &world.kbo.clone(), "backup --cold --parallel 3")
 }
 
 fn instant(world: &mut World) -> Result<()> {

@@ -469,7 +469,7 @@ fn play(
             all.counts("app", now.events)?;
         }
         Move::Backup { is_instant } => {
-            let mode = if is_instant { INSTANT } else { &["backup"] };
+            let mode = if is_instant { INSTANT } else { &["backup", "--cold"] };
             kbo.expect(0, &[mode, &["--name", &format!("seed-{count}")]].concat())?;
             backups.push(now.clone());
         }
