@@ -38,12 +38,14 @@ pub enum FindingKind {
     DoubtfulRestart,
     /// Some nodes run, but too few controllers for a quorum.
     LostQuorum,
-    /// kbo cannot log in to the node's Kafka, and could not after a restart either.
-    NoLogin,
+    /// The node's Kafka has no listener whose SASL mechanism kbo supports.
+    UnsupportedMechanism,
+    /// kbo has no credentials for the node's Kafka.
+    NoCredentials,
     /// It speaks against an instant backup, and not against a cold one.
     NoFreeze,
-    /// A stop could lose the records of producers that do not wait for all replicas.
-    AnonymousWrites,
+    /// A stop could lose records that producers write meanwhile.
+    LossyStop,
 }
 
 /// A result of preflight.

@@ -70,7 +70,7 @@ impl Hold {
         let since = overdue().map(|hold| hold.until).min()?;
         let names: Vec<String> = overdue().map(|hold| hold.topic.clone()).collect();
         Some(format!(
-            "the retention of {} is still extended for a restore, and no longer needs to be since {since:.0}; `kbo release --ended` sets the original values again",
+            "the retention of {} is still extended for a restore, and no longer needs to be since {since:.0}; `kbo release` sets the original values again",
             some_of(&names)
         ))
     }
@@ -80,7 +80,7 @@ impl Hold {
         let until = holds.iter().map(|hold| hold.until).max()?;
         let names: Vec<String> = holds.iter().map(|hold| hold.topic.clone()).collect();
         Some(format!(
-            "the retention of {} is held until {until:.0}, and `kbo release` sets the original values again",
+            "the retention of {} is held until {until:.0}, after which `kbo release` sets the original values again",
             some_of(&names)
         ))
     }

@@ -41,7 +41,7 @@ pub struct Settings {
     pub node_free_floor: FreeFloor,
     /// The mode of backups that somebody has asked for. Without one kbo chooses, and stops Kafka only if that is harmless.
     pub mode: Option<Mode>,
-    /// Asks for cold backups, whatever `mode` says.
+    /// Asks for cold backups unless `mode` names one.
     pub insists_on_cold: bool,
     /// Whether a restore of topics may restart brokers although other topics could lose records.
     pub allow_restart: bool,
@@ -74,7 +74,7 @@ pub struct Settings {
 impl Settings {
     /// The mode that was asked for in either way.
     pub fn named_mode(&self) -> Option<Mode> {
-        self.insists_on_cold.then_some(Mode::Cold).or(self.mode)
+        self.mode.or(self.insists_on_cold.then_some(Mode::Cold))
     }
 
     /// Whether the mode of such a backup is left to kbo.

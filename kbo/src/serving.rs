@@ -183,7 +183,9 @@ impl Session {
     ///
     /// ```no_run
     /// # async fn example(session: kbo::Session) -> Result<(), kbo::Error> {
-    /// let holds = session.restores().await?.holds;
+    /// let mut holds = session.restores().await?.holds;
+    /// // Before its end date, a hold keeps restored records from expiring.
+    /// holds.retain(|hold| hold.until <= kbo::types::now());
     /// for (topic, why) in session.release_holds(&holds).await {
     ///     println!("{topic}: {why}");
     /// }

@@ -67,7 +67,7 @@ pub(crate) struct Global {
     /// Context of kubectl, with --namespace [default: the current one]
     #[arg(long, global = true, value_name = "CONTEXT")]
     pub(crate) context: Option<String>,
-    /// Also back up the volumes of this Compose service, such as a database, and with SERVICE:/PATH a directory of its container; a restore of that backup replaces them
+    /// Also back up the volumes of this Compose service, such as a database, and with SERVICE:/PATH a directory of its container; later backups do so too, and a restore replaces them
     #[arg(long, global = true, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) with_data: Vec<String>,
     /// Stop and start nodes even if their command, scripts or ports look as if that did harm
@@ -453,6 +453,9 @@ pub(crate) struct BackupArgs {
     /// Print the plan without running it
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Leave the data of this Compose service out of this and later backups, after an earlier --with-data
+    #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
+    pub(crate) without_data: Vec<String>,
     /// Accept nodes that did not stop cleanly; the backup is marked as unclean
     #[arg(long)]
     pub(crate) allow_unclean: bool,

@@ -48,10 +48,13 @@ pub(crate) struct ReplacedArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReleaseArgs {
-    /// Topics whose retention is held, as shown by `kbo status` [default: all]
+    /// Topics whose retention is held, as shown by `kbo status` [default: those whose hold is past its end date]
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// Only holds that are past their end date, so that no restored record expires early
+    /// End all holds now; Kafka then deletes the restored records that have expired
+    #[arg(long, conflicts_with_all = ["topics", "ended"])]
+    pub(crate) all: bool,
+    /// Also of named topics, only holds that are past their end date, so that no restored record expires early
     #[arg(long)]
     pub(crate) ended: bool,
     /// Show what would be done without changing anything

@@ -40,7 +40,7 @@ pub(crate) struct CatArgs {
     /// Read only these offsets: A..B (without B), A.., ..B, or a single one
     #[arg(long, value_name = "A..B", value_parser = offsets)]
     pub(crate) offset: Option<Range<i64>>,
-    /// Read only records from this time on: 2026-11-22T03:00:00Z, 1h, "2 days ago", yesterday; UTC unless it names a zone
+    /// Read only records from this time on: 2026-11-22T03:00:00Z, "2026-11-22 04:00 +01:00", 1h, "2 days ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,
     /// Read only records before this time
@@ -127,7 +127,7 @@ pub(crate) struct ReplayArgs {
     /// Client properties with TLS and SASL for --bootstrap, as for Kafka's own tools
     #[arg(long, value_name = "FILE", requires = "bootstrap")]
     pub(crate) command_config: Option<PathBuf>,
-    /// Write only records from this time on: 2026-11-22T03:00:00Z, 1h, "2 days ago", yesterday; UTC unless it names a zone
+    /// Write only records from this time on: 2026-11-22T03:00:00Z, "2026-11-22 04:00 +01:00", 1h, "2 days ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,
     /// Write only records before this time

@@ -253,12 +253,16 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
         Some(Ok(None)) => return Err(Box::new(Answer::silent(Outcome::Done))),
         Some(Err(error)) => return Err(Box::new(error.into())),
     };
-    let located = match locate_with_data(&cli.global.choice(), &cli.global.with_data).await {
+    let mut located = locate_with_data(&cli.global.choice(), &cli.global.with_data).await;
+    if let Command::Backup(args) = &cli.command {
+        located = located.and_then(|located| located.without_data(&args.without_data));
+    }
+    let located = match located {
         Ok(located) => located,
         Err(error) => return Err(Box::new(hooks::failed(hooks::without_config(cli), error).await)),
     };
     // This is no failed run of either cluster, so no hook is told of it.
-    if cli.command.is_for_suites()
+    if (cli.command.replaces_data() || cli.command.is_for_suites())
         && cli.global.choices() == 0
         && let Some(error) = located.ambiguity(cli.global.config.is_some()).await
     {
@@ -290,11 +294,7 @@ async fn begin(cli: &Cli, needs: Needs) -> Result<Context, Box<Answer>> {
 
 /// Warns of a choice of cluster that may surprise. Returns why the command cannot work on it.
 async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
-    let mut warning = located.warning.clone();
-    if cli.command.replaces_data() && !cli.command.is_for_suites() && cli.global.choices() == 0 {
-        warning = warning.or(located.overshadows().await);
-    }
-    if let Some(text) = warning {
+    if let Some(text) = &located.warning {
         output::error_spans(&[(Tone::Warning, format!("warning: {text}"))]);
     }
     let needs_containers = match &cli.command {

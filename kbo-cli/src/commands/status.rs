@@ -93,7 +93,7 @@ fn show(status: &Status, heading: &str) {
         output::message(&format!("the restore of run {run} is unproven; `kbo start` proves it"));
     }
     if !status.holds.is_empty() {
-        output::message("retention holds; `kbo release` sets the original values again:");
+        output::message("retention holds; `kbo release` ends those that are past their end date:");
         status
             .holds
             .iter()

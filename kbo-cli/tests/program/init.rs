@@ -338,7 +338,7 @@ fn the_first_line_names_a_broker_that_is_no_kafka_with_kraft_and_no_other_cluste
 }
 
 #[test]
-fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() {
+fn a_project_is_remembered_when_it_is_down_and_not_restored_when_a_file_means_another_cluster() {
     let temp = tempfile::tempdir().unwrap();
     let home = temp.path();
     let here = || two_clusters().started_in("dev", home);
@@ -349,12 +349,12 @@ fn a_project_is_remembered_when_it_is_down_and_named_when_a_file_wins_over_it() 
     let other = here().kbo(home, &["init", "--dry-run", "--compose", "test"]).stdout;
     std::fs::create_dir_all(home.join(".config/kbo")).unwrap();
     std::fs::write(home.join(".config/kbo/kbo.toml"), other).unwrap();
-    here().says(
-        home,
-        "restore latest --yes -q",
-        2,
-        "wins over this folder's Compose project dev",
-    );
+    here().says(home, "restore latest --yes -q", 2, "--compose dev or --config");
+
+    let same = here().kbo(home, &["init", "--dry-run", "--compose", "dev"]).stdout;
+    std::fs::write(home.join(".config/kbo/kbo.toml"), same).unwrap();
+    here().says(home, "restore latest --yes", 2, "no backup of cluster dev");
+    here().says(home, "reset seeded", 2, "cluster dev has no backup");
 }
 
 #[test]

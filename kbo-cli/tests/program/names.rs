@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use kbo_archive::store::DirStore;
+use kbo_core::hold::Restores;
 use kbo_core::ports::control::Control;
 use serde_json::{Value, json};
 
@@ -250,6 +251,37 @@ fn outside_utc_a_time_without_a_zone_is_refused_with_both_readings() {
 }
 
 #[test]
+fn no_data_are_replaced_if_the_folder_means_another_cluster_than_the_environment() {
+    let scene = Scene::new();
+    let run = |folder: &tempfile::TempDir, command: &str| {
+        let mut kbo = isolated(&scene, &Vec::from_iter(command.split(' ')));
+        String::from_utf8(kbo.current_dir(folder).output().unwrap().stderr).unwrap()
+    };
+    let [project, other, same] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    assert!(!run(&same, "restore latest --yes").contains("could be meant"));
+    let toml = fs::read_to_string(scene.temp.path().join("kbo.toml")).unwrap();
+    fs::write(project.path().join("compose.yaml"), "services: {kafka: {}}").unwrap();
+    fs::write(other.path().join("kbo.toml"), toml.replace("b1", "b2")).unwrap();
+    fs::write(same.path().join("kbo.toml"), toml).unwrap();
+    for command in [
+        "restore latest --yes",
+        "restore latest --yes --topic orders",
+        "previous restore --yes",
+        "previous discard --yes",
+        "replay latest --topic orders",
+        "release",
+        "format",
+        "remove",
+        "run --recreate",
+    ] {
+        for (folder, is_refused) in [(&project, true), (&other, true), (&same, false)] {
+            let said = run(folder, command);
+            assert_eq!(said.contains("could be meant"), is_refused, "{command}: {said}");
+        }
+    }
+}
+
+#[test]
 fn in_a_compose_folder_a_reset_takes_another_cluster_from_the_option_and_not_from_the_environment() {
     let (scene, folder) = (Scene::new(), tempfile::tempdir().unwrap());
     fs::write(folder.path().join("compose.yaml"), "services: {kafka: {}}").unwrap();
@@ -304,5 +336,32 @@ async fn a_restore_and_a_reset_can_wait_for_the_lock() {
         lock.release().await.unwrap();
         told.for_each(drop);
         assert_eq!(waiting.wait().unwrap().code(), Some(3), "it came as far as preflight");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_ends_a_hold_before_its_end_date_only_if_asked() {
+    let scene = Scene::new();
+    let hold = |topic, until| json!({ "topic": topic, "normal_ms": 1, "held_ms": 2, "until": until, "bytes": 0 });
+    let holds = [
+        hold("ended", "2020-01-01T00:00:00Z"),
+        hold("needed", "2999-01-01T00:00:00Z"),
+    ];
+    let restores: Restores = serde_json::from_value(json!({ "holds": holds })).unwrap();
+    let store = DirStore::new(scene.store());
+    store.note_restores(&"dev".parse().unwrap(), &restores).await.unwrap();
+    for (more, expected) in [
+        (&[][..], &["ended"][..]),
+        (&["--ended", "needed"], &[]),
+        (&["needed"], &["needed"]),
+        (&["--all"], &["ended", "needed"]),
+    ] {
+        let answer = document(&scene, &[&["release", "--dry-run"], more].concat());
+        let released = answer["data"]["released"].as_array().unwrap().iter();
+        assert_eq!(
+            Vec::from_iter(released.map(|hold| hold["topic"].as_str().unwrap())),
+            expected,
+            "{answer}"
+        );
     }
 }

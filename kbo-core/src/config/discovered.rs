@@ -7,13 +7,13 @@ use crate::ids::NodeName;
 use crate::inventory::{Cluster, Companion};
 
 /// Such a configuration has the directories of every companion whose data a run has ever asked for, so that any command can undo that
-/// run or restore its backup. A new run gets only those that it asks for itself.
+/// run or restore its backup. A new run gets all but those that the user has dropped since.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Discovered {
     /// The folder in which kbo remembers the cluster.
     pub folder: PathBuf,
-    /// The companions whose data only earlier runs have asked for, with their services.
+    /// The companions whose data were dropped with `--without-data`, with their services.
     pub unasked: BTreeMap<NodeName, String>,
     /// The companions that do not depend on Kafka. Each takes part in a run only with the data of one of these.
     pub only_with: BTreeMap<NodeName, BTreeSet<NodeName>>,

@@ -1,6 +1,7 @@
 //! Findings from Kafka itself: whether its quorum would form again, and which partitions are already degraded.
 
 use super::{Finding, FindingKind, Judge, Purpose, Severity};
+use crate::ids::NodeName;
 use crate::inventory::{Cluster, Dataset, Node};
 use crate::machine::Operation;
 use crate::plan::Plan;
@@ -11,7 +12,14 @@ use crate::text::{counted, some_of};
 pub(crate) fn refuse_blind_restart(plan: &Plan, cluster: &Cluster, findings: &mut [Finding]) {
     let restarts = |node: &Node| plan.stops(&node.name) && plan.starts(&node.name);
     if plan.operation != Operation::Create && cluster.start_order().iter().any(restarts) {
-        for finding in findings.iter_mut().filter(|one| one.kind == FindingKind::NoLogin) {
+        // Restored configuration directories may have the credentials.
+        let gets_config = |node: &NodeName| plan.swapped_datasets(node).contains(&Dataset::Config);
+        let is_final = |finding: &&mut Finding| match finding.kind {
+            FindingKind::UnsupportedMechanism => true,
+            FindingKind::NoCredentials => !finding.node.as_ref().is_some_and(gets_config),
+            _ => false,
+        };
+        for finding in findings.iter_mut().filter(is_final) {
             finding.severity = Severity::Refusal;
         }
     }
@@ -69,23 +77,14 @@ impl Judge<'_> {
             } else {
                 Severity::Warning
             };
-            let is_final = match error.cause {
-                Some(Cause::UnsupportedMechanism) => true,
-                Some(Cause::NoCredentials) => !node.is_some_and(|node| self.restores_config_of(node)),
-                _ => false,
-            };
             let finding = self.find(severity, node, message);
             finding.hint.clone_from(&error.hint);
-            if is_final {
-                finding.kind = FindingKind::NoLogin;
-            }
+            finding.kind = match error.cause {
+                Some(Cause::UnsupportedMechanism) => FindingKind::UnsupportedMechanism,
+                Some(Cause::NoCredentials) => FindingKind::NoCredentials,
+                _ => FindingKind::Other,
+            };
         }
-    }
-
-    /// Whether the run may bring back files with credentials.
-    fn restores_config_of(&self, node: &Node) -> bool {
-        matches!(self.input.purpose, Purpose::Restore { datasets, .. } if datasets.contains(&Dataset::Config))
-            && !node.dirs(Dataset::Config).is_empty()
     }
 
     fn runs_without_majority(&self) -> bool {

@@ -47,7 +47,7 @@ async fn an_instant_backup_stops_nothing_and_proves_that_all_nodes_were_frozen_a
 async fn the_plan_says_that_nothing_is_stopped() {
     let scene = Scene::new(Shape::SINGLE, INSTANT).await;
     let orchestrator = scene.orchestrator(None);
-    assert_eq!(orchestrator.settings.mode, Mode::Instant);
+    assert_eq!(orchestrator.settings.mode, Some(Mode::Instant));
     let kind = BackupKind::Data;
     let prepared = orchestrator
         .prepare_backup(kbo_core::orchestrator::BackupRequest { kind })

@@ -22,13 +22,18 @@ fn socket(config: &Config) -> String {
     format!("unix://{}", socket.trim_start_matches("unix://"))
 }
 
+/// The address of a node's engine, if this machine reaches it.
+pub(super) fn engine_of(config: &Config, node: &Node) -> Option<String> {
+    match config.access.get(&node.name)? {
+        Access::Docker { host, .. } => Some(host.clone()),
+        Access::Local => Some(socket(config)),
+        Access::Ssh(_) => None,
+    }
+}
+
 /// The project of a node, if this machine reaches its engine.
 async fn project(config: &Config, node: &Node) -> Option<(Site, Survey)> {
-    let host = match config.access.get(&node.name)? {
-        Access::Docker { host, .. } => host.clone(),
-        Access::Local => socket(config),
-        Access::Ssh(_) => return None,
-    };
+    let host = engine_of(config, node)?;
     let engine = timeout(GLANCE, Engine::at(host.clone())).await.ok()?.ok()?;
     let project = engine.named(&node.container)?.project.as_ref()?;
     let surveying = engine.survey(|placed| placed.project.as_ref() == Some(project));

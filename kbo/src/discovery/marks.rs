@@ -15,6 +15,7 @@ use kbo_core::plan::Step;
 use kbo_core::ports::node::ContainerFacts;
 use kbo_core::preflight::Finding;
 
+use super::Found;
 use crate::{Cluster, Outcome, Plan, Report};
 
 #[derive(Clone, Copy)]
@@ -23,6 +24,8 @@ pub(super) enum Mark {
     Stopped,
     /// A run has asked for its data. The file has those of its directories that are no mounts, a line each.
     WithData,
+    /// A later run has dropped those data. They stay known, for the restore of earlier backups.
+    WithoutData,
 }
 
 impl Mark {
@@ -30,7 +33,25 @@ impl Mark {
         folder.join(match self {
             Self::Stopped => format!(".stopped.{container}"),
             Self::WithData => format!(".with-data.{container}"),
+            Self::WithoutData => format!(".without-data.{container}"),
         })
+    }
+}
+
+impl Found {
+    /// The data that backups without a kbo.toml take, as values of `--with-data`.
+    pub(crate) fn remembered_data(&self) -> Vec<String> {
+        let mut values = vec![];
+        for service in self.surveys.iter().flat_map(|(_, survey)| &survey.services) {
+            let file = |mark: Mark| mark.file(&self.origin.store, &service.container);
+            if let Ok(dirs) = fs::read_to_string(file(Mark::WithData))
+                && !file(Mark::WithoutData).exists()
+            {
+                values.push(service.container.clone());
+                values.extend(dirs.lines().map(|dir| format!("{}:{dir}", service.container)));
+            }
+        }
+        values
     }
 }
 
@@ -78,7 +99,7 @@ impl Cluster {
         }
     }
 
-    /// Warns if a backup or a restore lacks data that an earlier run has asked for.
+    /// Warns if a backup or a restore lacks data that the user has dropped.
     pub(crate) fn warn_of_unasked(&self, plan: &mut Plan) {
         for (name, service) in self
             .config()
@@ -123,7 +144,24 @@ impl Cluster {
                 passing.push((name.clone(), file(Mark::Stopped)));
             }
         }
-        let created = create(folder, lasting.iter().chain(passing.iter().map(|(_, file)| file)));
+        let mut revoked = vec![];
+        for companion in self
+            .0
+            .orchestrator
+            .cluster
+            .companions()
+            .iter()
+            .filter(|one| one.has_data())
+        {
+            let file = Mark::WithoutData.file(folder, &companion.container);
+            if discovered.unasked.contains_key(&companion.name) {
+                lasting.push(file);
+            } else if file.exists() {
+                revoked.push(file);
+            }
+        }
+        let created = create(folder, lasting.iter().chain(passing.iter().map(|(_, file)| file)))
+            .and_then(|()| revoked.iter().try_for_each(fs::remove_file));
         if let Err(error) = created.and_then(|()| dirs.iter().try_for_each(|(file, lines)| fill(file, lines))) {
             plan.refuse(&format!("cannot note the companions in {}: {error}", folder.display()));
         }

@@ -118,8 +118,8 @@ pub async fn locate(choice: &Choice) -> Result<Located, Error> {
     locate_with_data(choice, &[]).await
 }
 
-/// Like [`locate`], and backups also take the data of these services of the Compose project, as with `--with-data`. A restore of such a
-/// backup replaces those data without being told again.
+/// Like [`locate`], and backups also take the data of these services of the Compose project, as with `--with-data`. Once a run has done
+/// so, later backups and restores include those data without being told again.
 ///
 /// # Errors
 /// Also fails if a service does not exist or has no data, or if there is a kbo.toml that does not name them.
@@ -378,49 +378,75 @@ impl Located {
         let _ = cluster.unless_interrupted(timeout(limit, waiting)).await;
     }
 
-    /// What to say before data are replaced, if the file is elsewhere and this folder has a Compose project with Kafka nodes.
-    pub async fn overshadows(&self) -> Option<String> {
-        self.folder_elsewhere().filter(|_| !is_note(&self.file))?;
-        let (project, _) = project_in(&std::env::current_dir().ok()?, glance().await.as_ref()).await?;
-        Some(format!(
-            "this works on the cluster {} of {}, which wins over this folder's Compose project {project}; --compose {project} chooses that",
-            self.config.cluster_name,
-            self.file.display()
-        ))
-    }
-
-    /// The refusal of a test suite's command, if the file is elsewhere and the Compose project of this folder, or of the nearest one above,
-    /// could be meant instead. A file that `is_named` by `KBO_CONFIG` may describe the containers of that project.
+    /// The refusal of a command that replaces data or that test suites run, if the file is elsewhere, and this folder or the nearest one
+    /// above means another cluster: by its Compose project, or by its kbo.toml. `is_named` says that `KBO_CONFIG` names the file.
     pub async fn ambiguity(&self, is_named: bool) -> Option<Error> {
         let elsewhere = self.folder_elsewhere().filter(|_| is_named || !is_note(&self.file))?;
         let (here, engine) = (std::env::current_dir().ok()?, glance().await);
         let mut folders = here.ancestors();
         let (rival, choice) = loop {
             let folder = folders.next().filter(|folder| *folder != elsewhere)?;
-            if let Some((project, containers)) = project_in(folder, engine.as_ref()).await {
-                let is_its = |node: &Node| {
-                    let access = self.config.access.get(&node.name);
-                    containers.contains(&node.container)
-                        && matches!(access, Some(Access::Docker { host, .. }) if engine.as_ref().map_or_else(|| engine::addresses().contains(host), |engine| *host == engine.host))
-                };
-                if is_named && self.config.cluster.start_order().iter().all(is_its) {
+            let project = project_in(folder, engine.as_ref()).await;
+            if (project.as_ref()).is_some_and(|(_, containers)| self.runs_in(containers, engine.as_ref())) {
+                return None;
+            }
+            let own = folder.join("kbo.toml");
+            if own.exists() {
+                if config::load(Some(&own)).is_ok_and(|(other, _)| self.has_nodes_of(&other)) {
                     return None;
                 }
-                break (format!("{project} of {}", folder.display()), quoted(&project));
+                let own = own.display().to_string();
+                break (format!("that of {own}"), format!("--config {}", quoted(&own)));
+            }
+            if let Some((project, _)) = project {
+                let rival = format!("the Compose project {project} of {}", folder.display());
+                break (rival, format!("--compose {}", quoted(&project)));
             }
             // The project may never have been up.
             if let Some(file) = enclosing::file_with_kafka(folder) {
-                break (format!("of {}", file.display()), "PROJECT".to_owned());
+                let rival = format!("the Compose project of {}", file.display());
+                break (rival, "--compose PROJECT".to_owned());
             }
         };
         let (name, file) = (&self.config.cluster_name, self.file.display().to_string());
-        let text = format!(
-            "both the cluster {name} of {file} and the Compose project {rival} could be meant; nothing was touched"
-        );
-        Some(Error::usage(text).hint(format!(
-            "choose one with --compose {choice} or --config {}",
-            quoted(&file)
-        )))
+        let text = format!("both the cluster {name} of {file} and {rival} could be meant; nothing was touched");
+        Some(Error::usage(text).hint(format!("choose one with {choice} or --config {}", quoted(&file))))
+    }
+
+    /// Whether all nodes are among these containers of the shell's engine.
+    fn runs_in(&self, containers: &[String], engine: Option<&Engine>) -> bool {
+        let is_shells = |host: &String| engine.is_some_and(|engine| *host == engine.host);
+        self.config.cluster.start_order().iter().all(|node| {
+            containers.contains(&node.container)
+                && left_out::engine_of(&self.config, node).is_some_and(|host| is_shells(&host))
+        })
+    }
+
+    /// Whether another configuration has the same nodes, and reaches them in the same way.
+    fn has_nodes_of(&self, other: &Config) -> bool {
+        let own = &self.config;
+        own.cluster.start_order() == other.cluster.start_order() && own.access == other.access && own.pods == other.pods
+    }
+
+    /// Leaves the data of these services out of backups, as `--without-data` does. Once a run has done so, the later ones do too, until
+    /// one asks for the data again.
+    ///
+    /// # Errors
+    /// Fails if there is a kbo.toml, or if backups have never taken the data of such a service.
+    pub fn without_data(mut self, services: &[String]) -> Result<Self, Error> {
+        for service in services {
+            let error = |why: &str| Error::usage(format!("--without-data {service}: {why}"));
+            let origin = Origin::read(&self.file).ok_or_else(|| {
+                error(&format!("{} decides which data are backed up", self.file.display()))
+                    .hint("remove `data` from the [[companion]] there")
+            })?;
+            if !origin.drop_data(&mut self.config, service) {
+                return Err(
+                    error("no backup takes the data of such a service").hint("`kbo status` lists the companions")
+                );
+            }
+        }
+        Ok(self)
     }
 
     /// The folder of the file, unless it is this one.

@@ -11,6 +11,7 @@ use kbo_core::config::{Config, Discovered};
 use kbo_core::text::quoted;
 use serde::{Deserialize, Serialize};
 
+use super::marks::Mark;
 use super::stack::{Neighbour, asked, takes};
 use super::{Choice, Pods, is_this_folder, option, several};
 use crate::{Error, Outcome, config};
@@ -106,7 +107,7 @@ impl Origin {
             let is_called = |value: &String| [&*noted.service, &noted.container].contains(&asked(value).0);
             if companion.has_data() {
                 lacking.retain(|value| !(is_called(value) && takes(companion, asked(value).1)));
-                if !with_data.iter().any(is_called) {
+                if !with_data.iter().any(is_called) && Mark::WithoutData.file(&self.store, &noted.container).exists() {
                     discovered.unasked.insert(companion.name.clone(), noted.service.clone());
                 }
             }
@@ -122,6 +123,21 @@ impl Origin {
         }
         config.discovered = Some(discovered);
         lacking.first().copied()
+    }
+
+    /// Tells the note's configuration to leave out the data of a service or container. Returns whether it has any.
+    pub(super) fn drop_data(&self, config: &mut Config, name: &str) -> bool {
+        let mut has_data = false;
+        let is_called = |noted: &&NotedCompanion| noted.service == name || noted.container == name;
+        for noted in self.companions.iter().filter(is_called) {
+            let mut companions = config.cluster.companions().iter();
+            let companion = companions.find(|one| one.container == noted.container && one.has_data());
+            if let (Some(companion), Some(discovered)) = (companion, &mut config.discovered) {
+                discovered.unasked.insert(companion.name.clone(), noted.service.clone());
+                has_data = true;
+            }
+        }
+        has_data
     }
 
     pub(super) fn file(&self) -> PathBuf {

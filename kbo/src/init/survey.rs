@@ -72,8 +72,12 @@ impl Init {
     /// # Errors
     /// Fails without writing if a host cannot be examined, if there is no cluster or it is unclear which is meant, or if the file exists.
     pub async fn survey(&self, source: Source, operator: &impl Operator) -> Result<SurveyReport, Error> {
+        let mut with_data = self.with_data.clone();
         let (mut surveys, mut drafting) = match source {
-            Source::Found(found) => (found.surveys, found.drafting),
+            Source::Found(found) => {
+                with_data.extend(found.remembered_data());
+                (found.surveys, found.drafting)
+            }
             Source::Engine(address) => (
                 all(self.look(vec![engine(address)?]).await?, operator)?,
                 Drafting::default(),
@@ -105,7 +109,7 @@ impl Init {
             }
         }
         let search = Search {
-            with_data: &self.with_data,
+            with_data: &with_data,
             store: drafting.cold.as_deref().map(Path::new),
             recalls_data: false,
         };

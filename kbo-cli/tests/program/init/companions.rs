@@ -190,7 +190,7 @@ fn data_are_the_mounts_that_hold_no_sources_settings_backups_or_files_of_kafka()
 }
 
 #[test]
-fn data_that_a_run_has_asked_for_stay_known_but_a_new_backup_takes_them_only_if_asked() {
+fn data_that_a_run_has_asked_for_are_taken_from_then_on() {
     let temp = tempfile::tempdir().unwrap();
     let (home, store) = (temp.path(), temp.path().join(STORE));
     let is_known = || {
@@ -202,8 +202,14 @@ fn data_that_a_run_has_asked_for_stay_known_but_a_new_backup_takes_them_only_if_
     shop().document(home, "list");
     assert!(!is_known());
     copy_golden_marks(&store, "db-1");
-    assert_eq!(shop().companions(home, "check"), "worker-1");
+    assert_eq!(shop().companions(home, "check"), "admin-1 db-1 worker-1");
+    assert_eq!(shop().companions(home, "init --dry-run"), "db-1 admin-1 worker-1");
     assert!(is_known());
+    fs::write(store.join(".without-data.db-1"), "").unwrap();
+    for command in ["check", "init --dry-run"] {
+        assert_eq!(shop().companions(home, command), "worker-1");
+    }
+    assert_eq!(shop().companions(home, "check --with-data db"), "admin-1 db-1 worker-1");
     let here = shop().started_in("shop", home);
     here.says(home, "restart --rolling worker", 2, "worker-1 is a companion");
 }
@@ -299,6 +305,9 @@ async fn the_note_with_companions_is_written_and_read_as_its_golden_file() {
     let located = kbo::discovery::locate(&kbo::discovery::Choice::File(note))
         .await
         .unwrap();
+    assert!(located.config.discovered.as_ref().unwrap().unasked.is_empty());
+    assert!(located.clone().without_data(&["worker".to_owned()]).is_err());
+    let located = located.without_data(&["db".to_owned()]).unwrap();
     let (cluster, found) = (located.config.cluster, located.config.discovered.unwrap());
     assert_eq!(Vec::from_iter(found.unasked.values()), ["db"]);
     for (needed, expected) in [(None, "worker-1"), (Some("db-1"), "admin-1 db-1/var/lib/db worker-1")] {

@@ -1,4 +1,4 @@
-//! Runs without a kbo.toml, whose companions have data only if they are asked for.
+//! Runs without a kbo.toml, whose companions have data unless those were dropped.
 
 use std::path::Path;
 
@@ -34,7 +34,9 @@ async fn done(cluster: &Cluster, plan: Result<Plan, Error>) -> String {
 
 fn marks(folder: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(folder).unwrap().flatten();
-    entries.map(|entry| entry.file_name().into_string().unwrap()).collect()
+    let mut names = Vec::from_iter(entries.map(|entry| entry.file_name().into_string().unwrap()));
+    names.sort();
+    names
 }
 
 #[tokio::test]
@@ -48,10 +50,11 @@ async fn a_restore_replaces_the_data_that_its_backup_was_asked_for_and_no_others
                 .filter(|((name, _), _)| name.as_str() == "db1"),
         )
     };
-    for is_asked in [true, false] {
+    for is_asked in [true, false, true] {
         let (cluster, before) = (found(&fake, &store, folder.path(), is_asked), database());
         done(&cluster, cluster.plan_backup(BackupKind::Cluster).await).await;
-        assert_eq!(marks(folder.path()), [".with-data.db1"]);
+        let expected = [".with-data.db1", ".without-data.db1"];
+        assert_eq!(marks(folder.path()), expected[..if is_asked { 1 } else { 2 }]);
         fake.write_records("later");
         let backup = plain.find("latest", Wanted::Whole).await.unwrap();
         let said = done(&plain, plain.plan_restore(backup).await).await;
@@ -73,9 +76,9 @@ async fn a_companion_is_stopped_only_once_the_next_command_can_find_it() {
 
     let cluster = found(&fake, &store, folder.path(), false);
     done(&cluster, cluster.plan_power(Power::stop()).await).await;
-    assert_eq!(marks(folder.path()), [".stopped.app2"]);
+    assert_eq!(marks(folder.path()), [".stopped.app2", ".without-data.db1"]);
     done(&cluster, cluster.plan_power(Power::start()).await).await;
-    assert_eq!(marks(folder.path()), [".with-data.db1"]);
+    assert_eq!(marks(folder.path()), [".with-data.db1", ".without-data.db1"]);
 }
 
 #[tokio::test]
@@ -120,6 +123,6 @@ async fn an_interrupted_run_leaves_no_marks_of_companions_that_are_up() {
         let session = cluster.lock("restart").await.unwrap();
         cluster.cancel().ask();
         assert_eq!(session.run(plan).await.outcome, Outcome::Interrupted);
-        assert_eq!(marks(folder.path()), [""; 0]);
+        assert_eq!(marks(folder.path()), [".without-data.db1"]);
     }
 }

@@ -47,6 +47,13 @@ pub(super) const CASES: &[Case] = &[
     Case::new("field_after_compose_down_the_hint_is_compose_up", compose_down).long(),
     Case::new("field_an_anonymous_volume_is_warned_of_and_kept", anonymous_volume).long(),
     Case::new("field_an_unused_directory_is_refused", unused_dir).long(),
+    Case::new("field_what_was_not_compared_is_not_judged", unjudged).long(),
+    Case::new("field_a_kafka_with_only_oauthbearer_is_not_stopped", only_oauth).long(),
+    Case::new(
+        "field_a_services_data_are_backed_up_until_they_are_dropped",
+        dropped_data,
+    )
+    .long(),
 ];
 
 pub(super) const VOLUME: &str = "
@@ -108,6 +115,31 @@ services:
     volumes: ['app:/app']
 volumes: {app: {}}";
 
+/// The port is published on 127.0.0.1 only, so the advertised addresses lead to the broker only within its own network.
+const UNPUBLISHED: &str = "
+services:
+  kafka:
+    environment:
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT_HOST://127.0.0.2:${PORT},PLAINTEXT://127.0.0.2:19092";
+
+/// An image whose Kafka ends as one does that cannot read the data.
+const OTHER_KAFKA: &str = r#"USER root
+RUN printf '#!/bin/sh\necho "[0] ERROR Exiting Kafka due to fatal exception"; exit 1\n' >/usr/local/bin/java && chmod +x /usr/local/bin/java"#;
+
+/// The controller has no login, so that only the broker shuts kbo out. Kafka makes unsigned tokens by default.
+const ONLY_OAUTH: &str = r#"
+services:
+  kafka:
+    environment:
+      KAFKA_LISTENERS: CONTROLLER://:9093,OAUTH://:${PORT}
+      KAFKA_ADVERTISED_LISTENERS: OAUTH://localhost:${PORT}
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:PLAINTEXT,OAUTH:SASL_PLAINTEXT
+      KAFKA_INTER_BROKER_LISTENER_NAME: OAUTH
+      KAFKA_SASL_ENABLED_MECHANISMS: OAUTHBEARER
+      KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL: OAUTHBEARER
+      KAFKA_LISTENER_NAME_OAUTH_OAUTHBEARER_SASL_JAAS_CONFIG: >-
+        org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="admin";"#;
+
 const SSL_SECRETS: &str = "
 services:
   kafka:
@@ -145,7 +177,9 @@ fn with_data(scene: &mut Scene) -> Result<()> {
     let project = Project::filled(scene, Image::APACHE, &[VOLUME, APP])?;
     let app = |script: &str| project.compose(&["exec", "-T", "app", "sh", "-c", script]);
     app("echo first >/app/state")?;
-    let records = project.backs_up(&[INSTANT, &["--with-data", "app"]].concat())?;
+    // A run that asks for the data makes the later ones take them.
+    project.kbo.expect(0, &["start", "--with-data", "app"])?;
+    let records = project.backs_up(INSTANT)?;
     app("echo second | tee /app/state >/tmp/read")?;
     project.restores(RESTORE, &records)?;
     let found = app("cat /app/state /tmp/read")?;
@@ -333,6 +367,8 @@ fn anonymous_volume(scene: &mut Scene) -> Result<()> {
     let mut project = Project::filled(scene, Image::APACHE, &[ANONYMOUS_VOLUME])?;
     project.init()?.says("anonymous volume")?;
     project.kbo.expect(0, &["check"])?.says("anonymous volume")?;
+    project.kbo.expect(3, &["remove"])?.says("anonymous volume")?;
+    project.kbo.expect(0, &["remove", "--force", "--dry-run"])?;
     let records = project.backs_up(INSTANT)?;
     project.change("services: {kafka: {environment: {KAFKA_NUM_IO_THREADS: 2}}}")?;
     project.up()?;
@@ -368,6 +404,70 @@ fn unused_dir(scene: &mut Scene) -> Result<()> {
     for command in [&["backup"], &["diff", "latest", "live"][..], RESTORE] {
         project.kbo.expect(3, command)?.says("/tmp/kafka-logs")?;
     }
+    Ok(())
+}
+
+fn dropped_data(scene: &mut Scene) -> Result<()> {
+    let project = Project::filled(scene, Image::APACHE, &[VOLUME, APP])?;
+    let has_data = |more: &[&str]| -> Result<bool> {
+        project.backs_up(&[INSTANT, more].concat())?;
+        let shown = project.kbo.json(&["show", "latest"])?;
+        Ok(shown["data"]["companions"]
+            .as_array()
+            .is_some_and(|all| !all.is_empty()))
+    };
+    ensure!(!has_data(&["--name", "bare"])?, "data are taken unasked");
+    ensure!(
+        has_data(&["--with-data", "app"])? && has_data(&[])?,
+        "the data are not taken again"
+    );
+    let bare = ["restore", "bare", "--dry-run"];
+    project.kbo.expect(3, &bare)?.says("--kafka-only")?;
+    ensure!(
+        !has_data(&["--without-data", "app"])? && !has_data(&[])?,
+        "dropped data are taken"
+    );
+    project.kbo.expect(0, &bare)?;
+    let earlier = project.kbo.expect(0, &["restore", "latest~2", "--dry-run"])?;
+    earlier.says(") are restored").map(drop)
+}
+
+fn unjudged(scene: &mut Scene) -> Result<()> {
+    let dockerfile = format!("FROM {}\n{OTHER_KAFKA}", scene.node.image);
+    fs::write(scene.dir.join("Dockerfile"), dockerfile)?;
+    scene.node.build(&scene.dir)?;
+    let project = Project::filled(scene, Image::APACHE, &[VOLUME, UNPUBLISHED])?;
+    project.backs_up(INSTANT)?;
+    let kbo = &project.kbo;
+    let (compared, drilled) = (
+        kbo.run(&["diff", "latest", "live"])?,
+        kbo.run(&["drill", "--image", &scene.node.image])?,
+    );
+    let listed = kbo.json(&["list"])?;
+    let found = (compared.code(), drilled.code(), listed["data"][0]["good"].as_bool());
+    ensure!(
+        found == (Some(1), Some(1), Some(true)),
+        "the exit codes of diff and drill, and whether the backup is good: {found:?}\n{}{}",
+        compared.stdout,
+        drilled.stdout
+    );
+    compared.says("cannot tell whether")?;
+    drilled.says("does not count against the backup")?;
+    ensure!(!kbo.run(&["status"])?.tells("FAILED"), "the status blames the backup");
+    Ok(())
+}
+
+fn only_oauth(scene: &mut Scene) -> Result<()> {
+    let mut project = Project::filled(scene, Image::APACHE, &[VOLUME])?;
+    project.backs_up(INSTANT)?;
+    project.change(ONLY_OAUTH)?;
+    project.up()?;
+    let started = project.state("StartedAt")?;
+    for command in [RESTORE, &["backup"], &["restart"]] {
+        let refused = project.kbo.expect(3, command)?.says("OAUTHBEARER")?;
+        ensure!(!refused.tells("sasl_password_file"), "the hint asks for a password");
+    }
+    ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
     Ok(())
 }
 

@@ -171,7 +171,7 @@ fn add_companion(scene: &Scene) -> Result<Single> {
 
 /// Fails unless `kbo release` gives `events` the retention that it had before 0.3 held it.
 fn is_released(scene: &mut Scene) -> Result<()> {
-    scene.kbo.expect(0, &["release"])?;
+    scene.kbo.expect(0, &["release", "--all"])?;
     wait_until("events has its original retention", WHOLE, || {
         Ok(scene.node.client(&["describe", "--topic", "events"])?["retention.ms"] == "3600000")
     })
@@ -186,7 +186,9 @@ fn compare_answers(scene: &Scene, root: &Path, release: &str) -> Result<()> {
     let words = [("{dir}", dir.as_str()), ("{container}", &scene.node.name)];
     let file = root.join(format!("kbo-cli/testdata/{release}/answers-with-a-cluster.jsonl"));
     answers::compare(&file, &words, |arguments| {
-        let ran = scene.kbo.run(arguments)?;
+        // Up to 0.5, `kbo release` without a topic meant all holds.
+        let all = arguments.ends_with(&["release", "--dry-run"]).then_some("--all");
+        let ran = scene.kbo.run(&[arguments, all.as_slice()].concat())?;
         Ok((ran.code(), ran.stdout))
     })
 }
