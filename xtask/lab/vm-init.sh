@@ -34,9 +34,12 @@ umount /run/vm
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 cd /
 "$(command -v sshd)" -D -e -f /etc/kbo-lab/sshd_config &
+# While the VM starts, the lab watches these processes.
+echo $! >/run/services
 # Set the cgroup driver, because with cgroup v2 the default needs systemd.
 dockerd --bridge=none --iptables=false --ip-masq=false --ip-forward=false --userland-proxy=false \
     --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent="/kbo-lab/$name" &
+echo $! >>/run/services
 # Reap processes for as long as the VM runs. A simulated reboot kills the sleep too, so ignore its exit code.
 while :; do
     wait

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, ExitStatus};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -237,13 +237,20 @@ impl Pool {
         let Some(words) = words else {
             return client.run(&args);
         };
-        let idle = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let waiting = idle().pop().and_then(|mut served| served.is_there().then_some(served));
+        let waiting = self
+            .idle()
+            .pop()
+            .and_then(|mut served| served.is_there().then_some(served));
         let mut served = waiting.map_or_else(|| client.serve(), Ok)?;
         // One that has failed is not used again.
         let answer = served.run(&words)?;
-        idle().push(served);
+        self.idle().push(served);
         Ok(answer)
+    }
+
+    /// The clients that wait. They know neither TLS nor passwords.
+    pub(super) fn idle(&self) -> MutexGuard<'_, Vec<Served>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

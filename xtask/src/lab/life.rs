@@ -1,12 +1,14 @@
 //! How a lab comes up, and goes down again.
 
+use std::collections::HashMap;
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
 use super::client::Pool;
 use super::node::Lab;
+use super::shell::end_of;
 use super::state::State;
 use super::{Kind, Shape, docker_cluster, kafka, paths, ssh_cluster};
 
@@ -62,7 +64,7 @@ impl Lab {
             for node in &lab.nodes {
                 lab.start(&node.name)?;
             }
-            lab.wait_ready(Duration::from_secs(180))?;
+            lab.await_start(&[])?;
             return Ok(lab);
         }
         // Do this even if the state file is missing, because a removal may have been interrupted.
@@ -86,12 +88,37 @@ impl Lab {
             clients: Pool::default(),
         };
         crate::say("lab: waiting for Kafka");
-        let brokers = lab.brokers().count().to_string();
-        lab.client_run(["ready", "--write", "--brokers", &brokers])?;
+        lab.await_start(&["--write"])?;
         let mut state = lab.state.clone();
         state.complete = true;
         state.save(kind)?;
         Ok(Self { state, ..lab })
+    }
+
+    /// Waits for the client's `ready` with these options. Fails as soon as a node has ended, with its log.
+    pub(super) fn await_start(&self, options: &[&str]) -> Result<()> {
+        let brokers = self.brokers().count().to_string();
+        let ready = [&["ready", "--brokers", &brokers, "--timeout", "3"], options].concat();
+        let (mut client, begun, mut starts) = (self.client_serving()?, Instant::now(), HashMap::new());
+        while let Err(error) = client.run(&ready) {
+            for node in &self.nodes {
+                let inspect = ["inspect", "--format={{.State.Status}} {{.State.StartedAt}}", &node.name];
+                let state = self.docker(node)?.args(inspect).output()?;
+                // The engine starts a node again that has ended.
+                if !state.starts_with("running ") || *starts.entry(&node.name).or_insert(state.clone()) != state {
+                    self.keep_logs("start");
+                    bail!("Kafka has ended in {}:\n{}", node.name, end_of(&self.log_of(node)?));
+                }
+            }
+            if begun.elapsed() > Duration::from_secs(180) || !client.is_there() {
+                self.keep_logs("start");
+                return Err(error);
+            }
+        }
+        if !self.is_secured() {
+            self.clients.idle().push(client);
+        }
+        Ok(())
     }
 
     /// Returns the lab if it is complete and has the requested version of Kafka.

@@ -21,10 +21,14 @@ impl Lab {
         }
     }
 
-    fn keep_log(&self, node: &Node, failed: &str) -> Result<()> {
+    pub(super) fn log_of(&self, node: &Node) -> Result<String> {
         let said = self.docker(node)?.args(["logs", &node.name]).finish()?;
         // The JVM prints uncaught errors to stderr, as docker does its own.
-        let log = said.stdout + &said.stderr;
+        Ok(said.stdout + &said.stderr)
+    }
+
+    fn keep_log(&self, node: &Node, failed: &str) -> Result<()> {
+        let log = self.log_of(node)?;
         for error in last_errors(&log) {
             say(&format!("{}: {error}", node.name));
         }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::client::{Client, Probe, Served};
 use super::engine::docker;
-use super::shell::Cmd;
+use super::shell::{Cmd, end_of};
 use super::{Debian, Single, engine, image, lookalike};
 
 /// The systemd of a machine for services.
@@ -101,20 +101,37 @@ impl Machine {
             .arg(image)
             .args(mode)
             .run()?;
+        machine.await_systemd().with_context(|| {
+            // With a terminal, all that it prints is on stdout.
+            let log = docker().args(["logs", name]).output().unwrap_or_default();
+            format!(
+                "the machine {name} does not boot; its console ends with:\n{}\n",
+                end_of(&log)
+            )
+        })?;
+        Ok(machine)
+    }
+
+    /// Lets systemd start once it is confined, and waits for the end of the boot.
+    fn await_systemd(&mut self) -> Result<()> {
         let format = "--format={{.State.Pid}} {{.Id}} {{.NetworkSettings.Networks.bridge.IPAddress}}";
-        let told = docker().args(["inspect", format, name]).output()?;
+        let told = docker().args(["inspect", format, &self.name]).output()?;
         let [pid, id, ip] = told.split_whitespace().collect::<Vec<_>>()[..] else {
-            anyhow::bail!("the machine {name} has no address: {told}");
+            anyhow::bail!("it has no address: {told}");
         };
-        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).context("the machine has ended")?;
+        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).context("it has ended")?;
         ensure!(
             cgroups.lines().any(|line| line.starts_with("0::") && line.contains(id)),
             "this engine's containers have no cgroup v2 of their own, so systemd would take the host's; runc 1.1 gives them one"
         );
-        ip.clone_into(&mut machine.ip);
-        machine.sh("touch /confined")?;
-        machine.await_that("[ \"$(systemctl is-system-running)\" = running ]")?;
-        Ok(machine)
+        ip.clone_into(&mut self.ip);
+        self.sh("touch /confined")?;
+        self.await_that("systemctl is-system-running | grep -qxE 'running|degraded'")?;
+        let failed = self.sh(
+            "systemctl list-units --failed --plain --no-legend | cut -d' ' -f1 | xargs -r systemctl status || true",
+        )?;
+        ensure!(failed.is_empty(), "a unit has failed:\n{failed}");
+        Ok(())
     }
 
     /// Runs a script as root, and returns its output without the last line break. Fails at the first command that does.

@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -115,7 +114,7 @@ pub(crate) fn secure(lab: &Lab, kbo: &Path) -> Result<()> {
     run(&["certs", "make"])?;
     run(&["certs", "deploy"])?;
     run(&["start"])?;
-    lab.wait_ready(Duration::from_secs(180))
+    lab.await_start(&[])
 }
 
 /// Prepares the migration: certificates, passwords, and the users, which can only be created while the cluster is

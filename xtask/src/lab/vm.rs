@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 
 use super::kafka::Node;
 use super::paths;
-use super::shell::Cmd;
+use super::shell::{Cmd, end_of_file};
 
 /// The bridge that connects all VMs.
 pub(super) const BRIDGE: &str = "kbo-br0";
@@ -90,7 +90,7 @@ pub(super) fn start(node: &Node, dir: &Path) -> Result<u32> {
     ip(&["-n", &netns, "link", "set", "lo", "up"])?;
     ip(&["-n", &netns, "link", "set", "eth0", "up"])?;
     // Do not use `ip netns exec`: it mounts a new /sys, in which the engine finds no cgroups.
-    let child = Cmd::new("nsenter")
+    let mut child = Cmd::new("nsenter")
         .arg(format!("--net=/run/netns/{netns}"))
         .args([
             "unshare",
@@ -116,7 +116,7 @@ pub(super) fn start(node: &Node, dir: &Path) -> Result<u32> {
         .spawn_logged(&dir.join("vm.log"))?;
     let begun = Instant::now();
     let children = format!("/proc/{0}/task/{0}/children", child.id());
-    while begun.elapsed() < Duration::from_secs(10) {
+    while begun.elapsed() < Duration::from_secs(10) && child.try_wait()?.is_none() {
         let listed = fs::read_to_string(&children).unwrap_or_default();
         if let Some(pid) = listed
             .split_whitespace()
@@ -128,29 +128,32 @@ pub(super) fn start(node: &Node, dir: &Path) -> Result<u32> {
         std::thread::sleep(Duration::from_millis(20));
     }
     bail!(
-        "the VM of {} did not start; see {}",
+        "the VM of {} did not start; {}",
         node.name,
-        dir.join("vm.log").display()
+        end_of_file(&dir.join("vm.log"))
     )
 }
 
-/// Waits until the VM's engine answers.
+/// Waits until the VM's engine answers. Fails as soon as the engine or sshd has ended.
 pub(super) fn wait_for_engine(node: &Node, pid: u32, dir: &Path) -> Result<()> {
+    const SERVICES_RUN: &str = "for pid in $(cat /run/services); do kill -0 $pid || exit 1; done";
     let begun = Instant::now();
-    while !enter(pid)
-        .args(["docker", "--host", super::engine::SOCKET, "version"])
-        .succeeds()
-    {
-        if !is_init(pid, dir) || begun.elapsed() > Duration::from_secs(60) {
-            bail!(
-                "the engine of {} does not answer; see {}",
-                node.name,
-                dir.join("vm.log").display()
-            );
+    let fault = loop {
+        let version = enter(pid).args(["docker", "--host", super::engine::SOCKET, "version"]);
+        let answers = version.succeeds();
+        if !is_init(pid, dir) || !enter(pid).args(["sh", "-c", SERVICES_RUN]).succeeds() {
+            break "it has ended, or its engine or sshd has";
+        }
+        if answers {
+            return Ok(());
+        }
+        if begun.elapsed() > Duration::from_secs(60) {
+            break "its engine does not answer";
         }
         std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    };
+    let log = end_of_file(&dir.join("vm.log"));
+    bail!("the VM of {} does not start: {fault}; {log}", node.name)
 }
 
 /// Returns a command that runs inside a VM. Append the program and its arguments.
