@@ -53,6 +53,8 @@ pub struct Settings {
     pub allow_unclean: bool,
     /// Back up a degraded cluster: a dead broker, an offline log dir, partitions without a leader.
     pub allow_degraded: bool,
+    /// Accept that a backup lacks the segments in tiered storage.
+    pub allow_remote_segments: bool,
     /// `node.id` of brokers and controllers that are gone for good but still registered or listed as replicas.
     pub retired: BTreeSet<i32>,
     /// Retention policies for the rotation after a backup; `None` for no rotation.
@@ -106,6 +108,7 @@ impl Default for Settings {
             freeze_limit: Duration::from_millis(500),
             allow_unclean: false,
             allow_degraded: false,
+            allow_remote_segments: false,
             retired: BTreeSet::new(),
             retention: None,
             has_repository: false,

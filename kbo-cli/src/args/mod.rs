@@ -521,7 +521,7 @@ pub(crate) struct RestoreArgs {
     /// Restore only these topics, with their offsets and configuration; all others stay as they are
     #[arg(long, help_heading = "Single topics", value_name = "NAME", num_args = 1.., conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
     pub(crate) topic: Vec<String>,
-    /// With --topic: also restore the offsets that consumer groups had committed in these topics
+    /// With --topic: give all groups the backup's offsets in these topics, also where their own are still valid
     #[arg(long, help_heading = "Single topics", requires = "topic", conflicts_with_all = ["only", "keep_previous", "discard_previous", "other_cluster"])]
     pub(crate) groups: bool,
     /// With --topic: leave out each partition's tail, from this time or offset on: 2026-11-22T03:00:00Z, 10m, 1500, or by partition 0=1500,2=1320

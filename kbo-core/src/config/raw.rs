@@ -261,6 +261,8 @@ pub struct RawBackup {
     /// Back up a cluster even if a broker is dead, a log dir is offline or partitions have no leader. The backup is
     /// marked as degraded. Default false.
     pub allow_degraded: Option<bool>,
+    /// Accept that a backup lacks the segments in tiered storage. Otherwise such a backup ends with exit code 7. Default false.
+    pub allow_remote_segments: Option<bool>,
 }
 
 /// `[restore]`

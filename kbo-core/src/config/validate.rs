@@ -233,6 +233,7 @@ fn settings(raw: &Raw) -> Result<Settings, ConfigError> {
         threads: raw.archive.threads.unwrap_or(default.threads),
         warn_free_percent,
         node_free_floor,
+        allow_remote_segments: raw.backup.allow_remote_segments.unwrap_or_default(),
         allow_degraded: raw.backup.allow_degraded.unwrap_or(default.allow_degraded),
         retired: raw.cluster.retired.iter().flatten().copied().collect(),
         has_repository: (raw.storage.repository.as_deref()).is_some_and(|path| !path.as_os_str().is_empty()),

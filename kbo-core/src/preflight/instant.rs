@@ -20,16 +20,11 @@ const LOOP: u32 = 2;
 
 impl Judge<'_> {
     pub(super) fn instant(&mut self) {
-        if self.mode() == Some(Mode::Cold) {
-            let remote = Topics::of(self.input.facts).with(|setup| setup.remote_storage);
-            if !remote.is_empty() {
-                let message = format!(
-                    "the segments in remote storage (remote.storage.enable) are not in the backup: {}",
-                    some_of(&remote)
-                );
-                self.warn(None, message)
-                    .advise("back up the remote storage with another tool");
-            }
+        if self.mode() == Some(Mode::Cold)
+            && let Some(text) = Topics::of(self.input.facts).remote_segments()
+        {
+            self.warn(None, text)
+                .advise("back up the remote storage with another tool");
         }
         if self.mode() != Some(Mode::Instant) {
             return;

@@ -64,6 +64,13 @@ impl<'a> Topics<'a> {
         own.or_else(|| setting(&self.others))
     }
 
+    /// What a backup lacks if topics use tiered storage.
+    pub(crate) fn remote_segments(&self) -> Option<String> {
+        let remote = self.with(|setup| setup.remote_storage);
+        let text = "the segments in remote storage (remote.storage.enable) are not in the backup";
+        (!remote.is_empty()).then(|| format!("{text}: {}", crate::text::some_of(&remote)))
+    }
+
     /// Names of the topics for which a setting is enabled, dynamic defaults included.
     pub(crate) fn with(&self, setting: impl Fn(&TopicSetup) -> Option<bool>) -> Vec<String> {
         let is_on = |setup: &TopicSetup| setting(setup) == Some(true);

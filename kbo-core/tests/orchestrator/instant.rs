@@ -294,36 +294,22 @@ async fn partitions_that_fall_below_their_minimum_after_preflight_are_recorded()
 }
 
 #[tokio::test]
-async fn a_backup_of_another_kind_may_not_freeze_the_cluster_again_within_ten_seconds() {
-    let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
-    let orchestrator = scene.orchestrator(None);
-    assert_eq!(scene.run(&orchestrator).await.outcome, Outcome::Done);
-    let request = kbo_core::orchestrator::BackupRequest { kind: BackupKind::Data };
-    let findings = orchestrator.prepare_backup(request).await.findings;
-    let refused = findings
-        .iter()
-        .any(|one| one.message.contains("was frozen for a backup"));
-    assert!(refused, "{findings:#?}");
-    orchestrator.clock.sleep(orchestrator.rest_left().await).await;
-    assert_eq!(scene.run(&orchestrator).await.outcome, Outcome::Done);
-}
-
-#[tokio::test]
-async fn a_backup_dated_in_the_future_does_not_switch_off_the_ten_seconds() {
+async fn a_freeze_waits_for_ten_seconds_after_the_last_though_another_backup_is_dated_in_the_future() {
     let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
     let (orchestrator, clock) = (scene.orchestrator(None), scene.cluster.clock());
     let hour = jiff::SignedDuration::from_hours(1);
-    for shift in [hour, -hour] {
-        clock.set_on(shift);
-        let report = scene.run(&orchestrator).await;
-        assert!(report.id.is_some(), "{report:#?}");
-    }
-    let findings = scene.run(&orchestrator).await.findings;
-    let mut messages = findings.iter().map(|one| &one.message);
-    assert!(
-        messages.any(|text| text.contains("was frozen for a backup")),
-        "{findings:#?}"
-    );
+    let barrier = async |kind| {
+        let prepared = orchestrator.prepare_backup(kbo_core::orchestrator::BackupRequest { kind });
+        let report = orchestrator.execute_alone(prepared.await).await;
+        let manifest = scene.store.manifest_of(report.id.as_ref().unwrap()).unwrap();
+        manifest.consistency.fence().unwrap().barrier
+    };
+    clock.set_on(hour);
+    barrier(BackupKind::Cluster).await;
+    clock.set_on(-hour);
+    let (first, second) = (barrier(BackupKind::Cluster).await, barrier(BackupKind::Data).await);
+    let apart = second.duration_since(first).as_secs();
+    assert!((10..20).contains(&apart), "{apart} s");
 }
 
 #[tokio::test]

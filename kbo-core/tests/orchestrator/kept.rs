@@ -120,6 +120,23 @@ impl Kept {
 }
 
 #[tokio::test]
+async fn a_restore_keeps_what_it_replaces_if_a_log_dir_has_a_folder_that_no_backup_has() {
+    for (folder, previous, is_kept) in [
+        ("orders.saved", Previous::UntilReady, true),
+        ("orders.saved", Previous::Discard, false),
+        ("lost+found", Previous::UntilReady, false),
+    ] {
+        let kept = Kept::new(Shape::THREE_AND_THREE).await;
+        kept.cluster
+            .with("c1", |node| node.unknown_dirs = vec![folder.to_owned()]);
+        let report = kept.done(kept.restore(previous).await);
+        assert_eq!(kept.keeps_everywhere(&report.run), is_kept, "{folder}, {previous:?}");
+        let is_named = report.findings.iter().any(|finding| finding.message.contains(folder));
+        assert_eq!(is_named, folder != "lost+found", "{:#?}", report.findings);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_onto_a_stopped_cluster_keeps_what_it_replaced_until_a_start_has_proven_the_nodes() {
     for shape in SHAPES {
         let (kept, report) = Kept::stopped_and_restored(shape).await;

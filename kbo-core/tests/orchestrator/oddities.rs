@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::BackupRequest;
+use kbo_core::ports::node::TopicSetup;
 use kbo_core::report::Outcome;
 use kbo_testing::{FakeCluster, Shape};
 
@@ -371,4 +372,33 @@ async fn a_backup_names_the_partitions_of_a_retired_broker() {
         manifest.caveats
     );
     assert!(manifest.degraded.is_empty(), "{:?}", manifest.degraded);
+}
+
+#[tokio::test]
+async fn a_backup_without_the_remote_segments_says_so_and_needs_attention_unless_that_is_accepted() {
+    for (kind, is_accepted, outcome) in [
+        (BackupKind::Cluster, false, Outcome::Attention),
+        (BackupKind::Cluster, true, Outcome::Done),
+        (BackupKind::Config, false, Outcome::Done),
+    ] {
+        let scene = Scene::new(Shape::SINGLE, BACKUP).await;
+        let mut orchestrator = scene.orchestrator(None);
+        orchestrator.settings.allow_remote_segments = is_accepted;
+        let mut prepared = orchestrator.prepare_backup(BackupRequest { kind }).await;
+        let tiered = TopicSetup {
+            remote_storage: Some(true),
+            ..TopicSetup::default()
+        };
+        let nodes = prepared.facts.nodes.values_mut().flatten();
+        for settings in nodes.flat_map(|facts| facts.topics.iter_mut().flatten()) {
+            settings.topics.push(("orders".to_owned(), tiered));
+        }
+        let report = orchestrator.execute_alone(prepared).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        let caveats = scene.store.manifest_of(&scene.store.visible()[0]).unwrap().caveats;
+        let is_noted = caveats
+            .iter()
+            .any(|caveat| caveat.ends_with("not in the backup: orders"));
+        assert_eq!(is_noted, kind == BackupKind::Cluster, "{caveats:?}");
+    }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RestoreRequest;
-use kbo_core::ports::node::NodeErrorKind;
+use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::report::{Outcome, Report};
-use kbo_core::streams::STATE;
+use kbo_core::streams::{STATE, StreamsState};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, Scene, restoring};
@@ -41,6 +41,31 @@ async fn a_store_without_a_changelog_is_named_and_comes_back_with_the_replaced_d
         .await;
     assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
     assert!(scene.cluster.content() == scene.original && orchestrator.kept().await.0.is_empty());
+}
+
+#[tokio::test]
+async fn a_restore_starts_no_application_on_state_that_it_cannot_replace() {
+    for (container, outcome) in [
+        (ContainerState::Running, Outcome::Refused),
+        (ContainerState::Stopped, Outcome::Attention),
+    ] {
+        let scene = Scene::new(STACK, Job::ProvenRestore).await;
+        scene.cluster.with("app2", |node| node.container = container);
+        let (orchestrator, manifest) = (
+            scene.orchestrator(None),
+            scene.store.manifest_of(&scene.visible[0]).unwrap(),
+        );
+        let options = scene.cluster.serving_options(&manifest);
+        let mut prepared = orchestrator
+            .prepare_restore(restoring(manifest, vec![Dataset::Data]))
+            .await;
+        let application = prepared.facts.companions.get_mut(&"app2".parse().unwrap()).unwrap();
+        application.as_mut().unwrap().streams = vec![StreamsState::unreached("/state".to_owned())];
+        orchestrator.plan_serving(&mut prepared, options).await;
+        let report = orchestrator.execute_alone(prepared).await;
+        assert_eq!(report.outcome, outcome, "{report:#?}");
+        assert!(format!("{:?}", report.findings).contains("cannot replace the Streams state of app2"));
+    }
 }
 
 #[tokio::test]

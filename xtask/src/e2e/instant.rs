@@ -106,7 +106,7 @@ fn behind(world: &mut World) -> Result<()> {
     let leader = &leader.context("the quorum has no leader")?.name;
     kbo.json(&["stop", leader])?;
     lab.client_run(["create", "--topic", "later", "--replication", "2"])?;
-    let id = text(&kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")?;
+    let id = text(&kbo.json(&["backup", "--instant"])?, "id")?;
     kbo.json(&["stop"])?;
     kbo.json(&["restore", &id, "--yes"])?;
     let mut logs = vec![];

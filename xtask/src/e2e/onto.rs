@@ -110,7 +110,7 @@ fn instant(world: &mut World) -> Result<()> {
 fn combined(world: &mut World) -> Result<()> {
     let digest = world.seeded()?;
     let (lab, kbo) = (&world.lab, &world.kbo);
-    let id = text(&kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")?;
+    let id = text(&kbo.json(&["backup", "--instant"])?, "id")?;
     let copy = Beside::like_the_lab(lab)?;
     let restore = ["restore", &id, "--onto", &copy.file(), "--yes"];
     never_talk(lab, &side(lab), &copy.side(), || kbo.json(&restore))?;
@@ -139,7 +139,7 @@ fn dynamic(world: &mut World) -> Result<()> {
     // The way out that the refusal names.
     define(lab, &original, |node| &node.name)?;
     kbo.json(&["restart", "--rolling"])?;
-    kbo.json(&["backup", "--instant", "--wait", "15"])?;
+    kbo.json(&["backup", "--instant"])?;
     never_talk(lab, &original.side(), &copy.side(), || {
         kbo.json(&restore)?;
         data::same(&digest, &copy.client(&["digest", "--topic", "plain"])?)?;

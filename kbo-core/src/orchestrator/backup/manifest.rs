@@ -11,7 +11,7 @@ use crate::manifest::{
 };
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::Step;
-use crate::preflight::retired_partitions;
+use crate::preflight::{Topics, retired_partitions};
 use crate::text::some_of;
 
 impl Backup<'_> {
@@ -22,6 +22,12 @@ impl Backup<'_> {
         writer.commit(&manifest).await?;
         self.state().committed = true;
         self.state().archives = manifest.archives;
+        let is_accepted = self.o.settings.allow_remote_segments || self.facts.occasion.is_some();
+        if let Some(text) = self.remote_segments(manifest.kind).filter(|_| !is_accepted) {
+            self.run.attend(format!(
+                "{text}; back up the remote storage with another tool, and then set allow_remote_segments = true under [backup]"
+            ));
+        }
         Ok(StepOutcome::Done)
     }
 
@@ -45,6 +51,11 @@ impl Backup<'_> {
         Err(wrong(text, hint))
     }
 
+    fn remote_segments(&self, kind: BackupKind) -> Option<String> {
+        let lacking = Topics::of(&self.facts.nodes).remote_segments();
+        lacking.filter(|_| kind != BackupKind::Config)
+    }
+
     fn manifest(&self) -> Result<Manifest, StepError> {
         let Some((id, kind)) = self.plan.backup.clone() else {
             return Err(StepError::Other("the plan makes no backup".to_owned()));
@@ -60,6 +71,7 @@ impl Backup<'_> {
         });
         let mut caveats = std::mem::take(&mut state.caveats);
         caveats.extend(self.facts.occasion.map(str::to_owned));
+        caveats.extend(self.remote_segments(kind));
         let is_held = |name: &NodeName| archives.iter().any(|archive| archive.node == *name);
         let companions = self.o.cluster.companions().iter().filter(|one| is_held(&one.name));
         let companions =

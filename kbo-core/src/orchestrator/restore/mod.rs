@@ -10,6 +10,7 @@ mod bases;
 mod companions;
 mod coordinators;
 mod fitness;
+mod foreign;
 mod groups;
 mod holds;
 mod prepare;
@@ -307,7 +308,7 @@ impl Restore<'_> {
     pub(super) fn name_stale_state(&self) {
         streams::unreached(self.facts, self.plan)
             .into_iter()
-            .for_each(|text| self.run.attend(text));
+            .for_each(|(_, text)| self.run.attend(text));
     }
 
     /// Takes what the tasks need from preflight.

@@ -71,6 +71,7 @@ impl Orchestrator {
             look.findings
                 .extend(self.reformats_around(&manifest, &look.facts).await);
         }
+        let previous = super::foreign::spare(previous, &datasets, &mut look);
         let run = RunId::at(self.clock.now());
         let streams = match datasets.contains(&Dataset::Data) {
             true => streams_of(&look.facts, |name| used.companion(name).is_some()),

@@ -43,15 +43,16 @@ fn left_in(facts: &Facts, plan: &Plan) -> Vec<(NodeName, StreamsState)> {
         .collect()
 }
 
-/// What a person has to do about state that stays although Kafka's data go back.
-pub(super) fn unreached(facts: &Facts, plan: &Plan) -> Vec<String> {
+/// What a person has to do about state that stays although Kafka's data go back, with its companion.
+pub(super) fn unreached(facts: &Facts, plan: &Plan) -> Vec<(NodeName, String)> {
     let states = left_in(facts, plan).into_iter();
     let states = states.filter(|(_, state)| state.is_unreached && !state.is_unsearched && plan.replaces_log_dirs());
     let text = |(name, state): (NodeName, StreamsState)| {
-        format!(
-            "kbo cannot replace the Streams state of {name} in {}, with which it gives wrong results on restored topics: stop {name} and remove that state, or recreate its container",
+        let text = format!(
+            "kbo cannot replace the Streams state of {name} in {}, with which it gives wrong results on restored topics: remove that state or recreate its container before you start {name}",
             state.dir
-        )
+        );
+        (name, text)
     };
     states.map(text).collect()
 }
@@ -76,10 +77,16 @@ fn unsearched(all: &[(&NodeName, &StreamsState)], topics: &BTreeSet<&str>) -> Ve
 /// Names the stores that Kafka cannot fill again, and makes the plan keep them. `kbo previous restore` needs the other replaced data too.
 pub(super) fn judge_stores(prepared: &mut Prepared, options: &ServingOptions) {
     let Prepared { plan, findings, facts } = prepared;
-    let hint =
+    let remedy =
         "over SSH, kbo needs root (`become = true`); in a shared or network folder, mount a volume there instead";
-    let unreached = unreached(facts, plan).into_iter();
-    findings.extend(unreached.map(|text| Finding::warning(text).hint(hint)));
+    for (name, text) in unreached(facts, plan) {
+        // Its wrong results would be in the restored topics before anybody reads a warning.
+        findings.push(if plan.starts(&name) {
+            Finding::refusal(text).hint(format!("run `kbo stop {name}` before the restore; {remedy}"))
+        } else {
+            Finding::warning(text).hint(remedy)
+        });
+    }
     let today = facts.partitions.iter().flatten().map(|partition| &*partition.topic);
     let then = options.expectation.iter().flat_map(|known| known.topics.keys());
     let topics = today.chain(then.map(String::as_str)).collect();

@@ -289,6 +289,12 @@ async fn a_standing_lease_since_0_2_is_adopted_with_its_owner_and_its_container(
             "lease-20270101T203227Z-kafka-0.kbo-kafka-0-bdcb0898-b-18f6bf6653979633.json",
             data,
         ),
+        (
+            "0.5",
+            "kafka",
+            "lease-20270105T212615Z-kafka.7d9-18f7fca83183f8ab.json",
+            data,
+        ),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join(".kbo");

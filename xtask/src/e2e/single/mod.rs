@@ -202,7 +202,7 @@ impl Scene {
 
     /// Makes an instant backup, which spares a restart, and returns its id.
     fn back_up(&self) -> Result<String> {
-        text(&self.kbo.json(&["backup", "--instant", "--wait", "15"])?, "id")
+        text(&self.kbo.json(&["backup", "--instant"])?, "id")
     }
 }
 

@@ -204,7 +204,7 @@ fn producers(scene: &mut Scene) -> Result<()> {
     scene.create_topic("t", &[])?;
     let before_all = text(&scene.kbo.json(&["backup", "--name", "empty"])?, "id")?;
     scene.five_producers("t")?;
-    let backup = text(&scene.kbo.json(&["backup"])?, "id")?;
+    let backup = text(&scene.kbo.json(&["backup", "--cold"])?, "id")?;
 
     scene.node.wipe()?;
     scene.node.create()?;
