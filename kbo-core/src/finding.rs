@@ -46,6 +46,8 @@ pub enum FindingKind {
     NoFreeze,
     /// A stop could lose records that producers write meanwhile.
     LossyStop,
+    /// The backup was taken after a reformat that nobody has adopted.
+    AfterReformat,
 }
 
 /// A result of preflight.

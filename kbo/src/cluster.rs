@@ -426,6 +426,7 @@ impl Cluster {
         if let Some(id) = adopts {
             plan.adopt(id);
         }
+        plan.doubt_latest(&backup);
         plan.replaces_by = Some(replaces_by);
         plan.prepared.plan.about.splice(..0, backup.lines());
         plan.prepared.plan.about[0] = format!("restore {names}: {}", backup.about);

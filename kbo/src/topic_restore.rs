@@ -72,6 +72,7 @@ impl Cluster {
             .planned_with(&orchestrator, orchestrator.prepare_topic_restore(request), serving)
             .await?;
         plan.prepared.findings.append(&mut rewound.findings);
+        plan.doubt_latest(&backup);
         plan.prepared
             .findings
             .sort_by_key(|finding| std::cmp::Reverse(finding.severity));

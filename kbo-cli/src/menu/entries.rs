@@ -142,9 +142,9 @@ const AFTERWARDS: Ask = Ask::Choice(
 /// All entries, in display order.
 #[rustfmt::skip]
 pub(super) const ENTRIES: &[Entry] = &[
-    entry(Group::Backup, "Back up everything", "configuration and data; the cluster restarts", &["backup", "--cold"], &[], Consent::Plan),
-    entry(Group::Backup, "Back up the data", "the cluster restarts", &["backup", "--cold", "--only", "data"], &[], Consent::Plan),
-    entry(Group::Backup, "Back up without a restart", "everything; the nodes freeze for some milliseconds", &["backup", "--instant"], &[], Consent::Plan),
+    entry(Group::Backup, "Back up everything", "configuration and data; usually the nodes freeze for some milliseconds", &["backup"], &[], Consent::Plan),
+    entry(Group::Backup, "Back up the data", "without the configuration", &["backup", "--only", "data"], &[], Consent::Plan),
+    entry(Group::Backup, "Back up with a restart", "everything; producers without acks=all can lose records", &["backup", "--cold"], &[], Consent::Plan),
     entry(Group::Backup, "Back up the configuration", "nothing is stopped", &["backup", "--only", "config"], &[], Consent::Free),
     entry(Group::Backup, "List", "every backup in the store", &["list"], &[], Consent::Free),
     entry(Group::Backup, "Show", "nodes and archives of one backup", &["show"], &[ANY], Consent::Free),
@@ -221,9 +221,9 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry(Group::SetUp, "Schedules", "next runs and last results", &["schedule", "show"], &[], Consent::Free),
     entry(Group::SetUp, "Schedule backups", "daily, at a fixed time", &["schedule", "install"],
         &[Ask::Choice("What is backed up?", &[
+            ("Everything, without a restart", &["--kind", "cluster"]),
             ("Everything: the cluster restarts", &["--kind", "cluster", "--cold"]),
-            ("Everything, without a restart", &["--kind", "cluster", "--instant"]),
-            ("The data: the cluster restarts", &["--kind", "data", "--cold"]),
+            ("The data, without a restart", &["--kind", "data"]),
             ("The configuration: nothing is stopped", &["--kind", "config"]),
         ]), option("At what time? (HH:MM)", "--at", "03:00", false)], Consent::Plan),
     entry(Group::SetUp, "Schedule instant backups", "again and again by day, without a restart",

@@ -175,7 +175,7 @@ mod tests {
             &["format"],
             &["rotate"],
             &["backup", "--cold"],
-            &["backup", "--instant"],
+            &["backup"],
         ] {
             let entry = ENTRIES.iter().find(|entry| entry.words == words).unwrap();
             assert!(has_plan(entry), "{words:?}");

@@ -14,7 +14,7 @@ use crate::lineage::{Acceptance, History, Lineage, since};
 use crate::manifest::{FileKind, FileRecord, Manifest, Sha256};
 use crate::ports::node::NodeFacts;
 use crate::ports::store::{Listed, StoreError};
-use crate::preflight::Finding;
+use crate::preflight::{Finding, FindingKind};
 use crate::report::chain;
 use crate::text::quoted;
 
@@ -135,7 +135,7 @@ impl Orchestrator {
                 backup.id
             );
             let finding = if Some(reformat) > acceptance.adopted {
-                Finding::warning(text)
+                Finding::warning(text).of_kind(FindingKind::AfterReformat)
             } else {
                 Finding::note(text)
             };

@@ -137,7 +137,7 @@ impl Drilled {
             let first = found.findings.first().map_or("it did not start", String::as_str);
             if self.blames_image {
                 return format!(
-                    "the rehearsal of {id} has failed in {}{under}: {first}; the backup was taken with another Kafka, so this does not count against the backup",
+                    "the rehearsal of {id} has failed in {}{under}: {first}; the backup was not taken with that image, so this does not count against the backup",
                     found.images.join(" and ")
                 );
             }

@@ -1,15 +1,15 @@
-//! Keeps `latest` from standing for a backup that was taken after a topic had lost its records.
+//! Keeps `latest` from standing for a backup that was taken after a topic or the cluster had lost its records.
 //!
 //! A client often creates a deleted topic again, and the next scheduled backup then has it empty.
 
 use kbo_archive::topics::look;
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
-use kbo_core::preflight::Finding;
+use kbo_core::preflight::{Finding, FindingKind, Severity};
 use kbo_core::report::Outcome;
 use kbo_core::topics::Picture;
 
-use crate::{Backup, Cluster, Error};
+use crate::{Backup, Cluster, Error, Plan};
 
 /// How far kbo looks back for a topic that the backup lacks altogether. Its name may be misspelt, and the command fails anyway.
 const LOOKED_AT: usize = 50;
@@ -60,6 +60,25 @@ impl Cluster {
             is_ours && one.good && one.id < *id && one.kind.datasets().contains(&Dataset::Data)
         });
         Ok(backups.map(|one| one.id).collect())
+    }
+}
+
+impl Plan {
+    /// Refuses the restore of `latest` if a reformat lies before that backup: whoever has lost the data wants the one from before.
+    pub(crate) fn doubt_latest(&mut self, backup: &Backup) {
+        let findings = &mut self.prepared.findings;
+        let is_doubt = |one: &Finding| backup.is_latest && one.kind == FindingKind::AfterReformat;
+        if let Some(at) = findings.iter().position(is_doubt) {
+            let mut doubt = findings.remove(at);
+            doubt.severity = Severity::Refusal;
+            doubt.hint = doubt.hint.map(|earlier| {
+                format!(
+                    "{earlier}; give its id or {} instead of latest, or run `kbo adopt` if the reformat was meant",
+                    backup.id
+                )
+            });
+            findings.insert(0, doubt);
+        }
     }
 }
 

@@ -207,11 +207,6 @@ pub(crate) fn suite(kind: Kind, choice: &Choice) -> Result<Tally> {
     Ok(tally)
 }
 
-/// Waits until kbo allows the next instant backup.
-pub(crate) fn rest_since(frozen: Instant) {
-    std::thread::sleep(Duration::from_secs(10).saturating_sub(frozen.elapsed()));
-}
-
 /// Time limit for the cluster to be fully replicated again after a case.
 pub(crate) const WHOLE: Duration = Duration::from_secs(120);
 

@@ -104,7 +104,7 @@ fn a_service_is_named_as_for_systemctl_and_has_neither_a_container_nor_an_engine
 }
 
 #[test]
-fn backups_are_cold_unless_said_and_no_node_is_frozen_for_longer_than_a_second() {
+fn backups_have_no_mode_unless_said_and_no_node_is_frozen_for_longer_than_a_second() {
     let settings = |change: &dyn Fn(&mut Raw)| {
         let mut raw = raw();
         change(&mut raw);

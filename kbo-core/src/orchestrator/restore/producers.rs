@@ -201,7 +201,7 @@ impl Restore<'_> {
             }
             _ => return Ok(()),
         };
-        self.run.warn(format!(
+        self.run.attend(format!(
             "producer ids may be issued twice, because {why}: restart the producers, or Kafka may drop their records"
         ));
         Ok(())

@@ -4,13 +4,12 @@ use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::bench::kbo::Kbo;
 use crate::bench::usage::Usage;
-use crate::e2e::rest_since;
 use crate::lab::{Kind, Lab, Shape};
 use crate::s3::{BUCKET, Running};
 
@@ -182,7 +181,8 @@ impl Site {
 
     pub(super) fn instant_backup(&self, kbo: &Kbo) -> Result<Usage> {
         if let Some(frozen) = self.frozen.get() {
-            rest_since(frozen);
+            // Otherwise kbo's wait between two freezes would be timed too.
+            std::thread::sleep(Duration::from_secs(10).saturating_sub(frozen.elapsed()));
         }
         let usage = self.measure(kbo, &["backup", "--instant"]);
         self.frozen.set(Some(Instant::now()));

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::{Case, RESTORES, Scene};
-use crate::e2e::rest_since;
 use crate::lab::Single;
 
 pub(super) const CASES: &[Case] = &[
@@ -19,7 +18,6 @@ fn wiped(scene: &mut Scene) -> Result<()> {
     scene.create_topic("orders", &[])?;
     scene.produce("orders", 100)?;
     let old = scene.back_up()?;
-    let frozen = Instant::now();
     scene.node.wipe()?;
     scene.node.create()?;
     for command in ["check", "backup"] {
@@ -29,7 +27,6 @@ fn wiped(scene: &mut Scene) -> Result<()> {
 
     scene.create_topic("fresh", &[])?;
     scene.produce("fresh", 7)?;
-    rest_since(frozen);
     scene.kbo.expect(0, &["backup", "--instant"])?.says("was reformatted")?;
     scene
         .kbo
@@ -37,8 +34,12 @@ fn wiped(scene: &mut Scene) -> Result<()> {
         .says("until `kbo adopt`")?;
     let list = scene.kbo.expect(0, &["list"])?;
     list.says(&old)?.says("AFTER THE REFORMAT")?.says("until `kbo adopt`")?;
-    let plan = scene.kbo.expect(0, &["restore", "latest", "--dry-run"])?;
-    plan.says(&format!("the last good backup from before is {old}"))?;
+    for topic in [&[][..], &["--topic", "fresh"]] {
+        let refused = scene
+            .kbo
+            .expect(3, &[&["restore", "latest", "--yes"], topic].concat())?;
+        refused.says(&format!("the last good backup from before is {old}"))?;
+    }
 
     scene.kbo.expect(0, &["restore", &old, "--yes"])?;
     scene.has_records("orders", 100)?;
@@ -106,7 +107,6 @@ fn anonymous(scene: &mut Scene) -> Result<()> {
     scene.produce("orders", 20)?;
     scene.kbo.expect(0, &["check"])?.says("is in an anonymous volume")?;
     let backup = scene.back_up()?;
-    let frozen = Instant::now();
     let format = "--format={{range .Mounts}}{{if eq .Destination \"/var/lib/kafka/data\"}}{{.Name}}{{end}}{{end}}";
     let volume = scene.node.docker(&["inspect", format, &scene.node.name])?;
 
@@ -128,7 +128,6 @@ fn anonymous(scene: &mut Scene) -> Result<()> {
         scene.node.mounts = vec![format!("{}:{}", scene.node.name, Single::DATA)];
         scene.node.create()?;
         scene.kbo.expect(0, &["adopt"])?;
-        rest_since(frozen);
         let empty = scene.back_up()?;
         scene.node.wipe()?;
         scene.node.mounts = vec![format!("{}:{}", volume.trim(), Single::DATA)];

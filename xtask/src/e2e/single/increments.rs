@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -15,7 +14,7 @@ use crate::e2e::kbo::Kbo;
 use crate::e2e::nodes::wait_until;
 use crate::e2e::repository::{beside_store, restic_on};
 use crate::e2e::world::Backup;
-use crate::e2e::{WHOLE, data, rest_since};
+use crate::e2e::{WHOLE, data};
 
 pub(super) const CASES: &[Case] = &[Case::new(
     "incremental_backups_equal_full_ones_and_are_restored_by_their_time",
@@ -85,7 +84,6 @@ fn append(scene: &mut Scene, records: u32, seed: u32) -> Result<()> {
 struct Pair {
     short: (Kbo, PathBuf),
     full: (Kbo, PathBuf),
-    frozen: Option<Instant>,
     /// Bytes that the last short backup has read less than the full one.
     spared: u64,
 }
@@ -101,20 +99,12 @@ impl Pair {
         for (kbo, _) in [&short, &full] {
             kbo.expect(0, &["repository", "init"])?;
         }
-        Ok(Self {
-            short,
-            full,
-            frozen: None,
-            spared: 0,
-        })
+        Ok(Self { short, full, spared: 0 })
     }
 
     /// Backs up in both ways, compares, and returns the short one.
     fn back_up(&mut self, scene: &mut Scene) -> Result<Backup> {
         let digest = scene.digest()?;
-        if let Some(frozen) = self.frozen {
-            rest_since(frozen);
-        }
         let short = self.short.0.json(&["backup", "--instant"])?;
         let full = self.full.0.json(&["backup", "--instant", "--full"])?;
         let read = |report: &Value| {
@@ -124,7 +114,6 @@ impl Pair {
         };
         self.spared = read(&full)?.saturating_sub(read(&short)?);
         let id = text(&short, "id")?;
-        self.frozen = Some(Instant::now());
         self.short.0.expect(0, &["verify", "--deep", &id])?;
         let (short, full) = (contents(&self.short)?, contents(&self.full)?);
         ensure!(short == full, "the backup has {short:?}, and a full one {full:?}");
