@@ -22,7 +22,7 @@ fn health(scene: &mut Scene) -> Result<()> {
     let config = scene.dir.join("kbo.toml");
     fs::write(&config, fs::read_to_string(&config)?.replace("[storage]\n", &storage))?;
     scene.kbo.expect(0, &["repository", "init"])?;
-    back_up_again(scene)?;
+    scene.back_up()?;
 
     // In the repository the next backup stores the chunk again.
     flip(&scene.dir.join("repository/data"))?;
@@ -30,7 +30,7 @@ fn health(scene: &mut Scene) -> Result<()> {
     is_latest(scene, &older)?;
     let report = scene.kbo.json(&["report"])?;
     ensure!(report["data"]["failures"][0]["restore"] == true, "{report}");
-    let newest = back_up_again(scene)?;
+    let newest = scene.back_up()?;
     scene.kbo.expect(0, &["verify", &newest])?;
 
     // In the store a restore that reads everything clears what one has found.
@@ -52,12 +52,6 @@ fn fails_to_fetch(scene: &Scene, backup: &str) -> Result<()> {
     fs::rename(&segment, &hidden)?;
     scene.kbo.expect(1, &["restore", backup, "--yes"])?;
     Ok(fs::rename(hidden, segment)?)
-}
-
-/// kbo refuses to freeze a cluster twice within ten seconds.
-fn back_up_again(scene: &Scene) -> Result<String> {
-    std::thread::sleep(std::time::Duration::from_secs(10));
-    scene.back_up()
 }
 
 fn row(scene: &Scene, id: &str) -> Result<Value> {
