@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Companion;
-use kbo_core::machine::{Operation, Phase};
+use kbo_core::machine::Phase;
 use kbo_core::orchestrator::{BackupRequest, Orchestrator};
 use kbo_core::plan::Mode;
 use kbo_core::ports::monitor::MonitorEvent;
@@ -121,7 +121,6 @@ impl Cluster {
         let mut cold = self.plan_harmless_stop(kind, WAY_OUT).await?;
         // Neither mode does without a node.
         if !cold.is_refused() || cold.nodes().values().any(Result::is_err) {
-            cold.falls_back = !cold.is_refused();
             return Ok(cold);
         }
         let mut instant = self.plan_in(Mode::Instant, kind).await?;
@@ -177,32 +176,8 @@ impl Cluster {
         matches!(self.config().access.get(name), Some(Access::Docker { .. }))
     }
 
-    /// Follows a backup whose mode kbo has chosen, and takes one in the other mode if that is due.
-    pub(crate) async fn fall_back(&self, first: Report, lock: &dyn StoreLock) -> Report {
-        if first.operation == Operation::InstantBackup {
-            self.stop_instead(first, lock).await
-        } else {
-            self.freeze_instead(first, lock).await
-        }
-    }
-
-    /// Only the stop of the companions shows whether they are the only producers that a stop of Kafka could harm.
-    async fn freeze_instead(&self, refused: Report, lock: &dyn StoreLock) -> Report {
-        let (Some(harm), Some(kind), Outcome::Refused) = (refused.failures.first(), refused.kind, refused.outcome)
-        else {
-            return refused;
-        };
-        match self.plan_in(Mode::Instant, kind).await {
-            Ok(instant) if !instant.is_refused() => {
-                let warning = format!("the backup is an instant one, because {}", harm.message);
-                self.execute_instead(instant, warning, lock).await
-            }
-            _ => refused,
-        }
-    }
-
-    /// If the nodes could not be frozen, a cold backup follows where that is harmless.
-    async fn stop_instead(&self, failed: Report, lock: &dyn StoreLock) -> Report {
+    /// Follows an instant backup that kbo has chosen. If the nodes could not be frozen, it takes a cold one where that is harmless.
+    pub(crate) async fn fall_back(&self, failed: Report, lock: &dyn StoreLock) -> Report {
         let last = failed.phases.iter().rfind(|time| time.phase != Phase::Undoing);
         let is_unfrozen = matches!(failed.outcome, Outcome::Failed | Outcome::Refused)
             && last.is_some_and(|time| matches!(time.phase, Phase::Linking | Phase::Freezing));
@@ -228,15 +203,11 @@ impl Cluster {
             "the backup is a cold one, because an instant one has failed: {}",
             failed.verdict
         );
-        self.execute_instead(cold, warning, lock).await
-    }
-
-    async fn execute_instead(&self, plan: Plan, warning: String, lock: &dyn StoreLock) -> Report {
         self.tell(Event::Run(MonitorEvent::Warning {
             message: warning.clone(),
             attention: false,
         }));
-        let mut report = self.execute(plan, lock).await;
+        let mut report = self.execute(cold, lock).await;
         report.warnings.push(warning);
         report
     }

@@ -43,7 +43,7 @@ pub struct Plan {
     pub(crate) requires_proof: bool,
     /// The orchestrator that has made it, if the cluster's own cannot run it.
     pub(crate) runner: Option<Runner>,
-    /// Whether kbo has chosen this backup's mode, and may take the other one if this turns out to be impossible or harmful.
+    /// Whether it is an instant backup that kbo has chosen, so that a cold one may follow if the nodes cannot be frozen.
     pub(crate) falls_back: bool,
 }
 

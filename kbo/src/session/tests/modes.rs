@@ -92,16 +92,6 @@ async fn a_named_backup_is_cold_if_that_is_harmless_and_else_instant() {
 }
 
 #[tokio::test]
-async fn a_named_backup_is_instant_if_records_still_arrive_once_the_companions_have_stopped() {
-    let named = |settings: &mut Settings| settings.is_seed = true;
-    let fake = FakeCluster::new(Shape::COMBINED.with_companions(&[0]));
-    fake.writes_anonymously("orders", Some(&"app1".parse().unwrap()));
-    assert_eq!(backup(&fake, named).await, Ok(ColdBackup));
-    fake.writes_anonymously("clicks", None);
-    assert_eq!(backup(&fake, named).await, Ok(InstantBackup));
-}
-
-#[tokio::test]
 async fn with_a_companions_data_only_that_companions_records_may_lack_a_producer_id() {
     let fake = FakeCluster::new(WITH_DATABASE);
     assert_eq!(backup(&fake, |_| ()).await, Ok(ColdBackup));
