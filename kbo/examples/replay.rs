@@ -12,8 +12,17 @@ async fn main() -> Result<(), kbo::Error> {
         return Err(kbo::Error::new(Outcome::Usage, "usage: replay FILE TOPIC NEW_TOPIC"));
     };
     let cluster = Kbo::from_file(file)?.open().await?;
-    let id = cluster.find("latest", Wanted::Datasets(&[Dataset::Data])).await?.id;
-    let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
+    let latest = cluster.find("latest", Wanted::Datasets(&[Dataset::Data])).await?;
+    let kbo::backups::Contents { backup, picture, .. } =
+        cluster.catalog().contents(latest.id.clone(), "replay").await?;
+    // A client may have created the deleted topic again before that backup.
+    if let Some(refusal) = cluster
+        .emptied(&latest, &picture, std::slice::from_ref(topic))
+        .await?
+        .pop()
+    {
+        return Err(kbo::Error::new(Outcome::Refused, refusal.message));
+    }
     let (replay, target) = (Replay::of(topic).to(to), Target::of(&cluster).await?);
     let report = cluster.replay(backup, picture, replay, target, |_| {}).await?;
     for text in report.warnings.iter().chain(&report.attention) {

@@ -112,13 +112,17 @@ impl Kbo {
     /// Pins each new backup under this name, which [`Cluster::find`] takes like an id. The backup that had the name loses it once
     /// the new one has succeeded, and can then expire.
     ///
-    /// Kafka starts faster on a cold backup, so these are cold where that is harmless, even if kbo.toml asks for instant ones. A later
-    /// [`Self::configure`] can set a mode.
+    /// Kafka starts faster on a cold backup, so these are cold where that is harmless, even if kbo.toml asks for instant ones, unless
+    /// they take a companion's data. A later [`Self::configure`] can set a mode.
     #[must_use]
     pub fn backup_name(mut self, name: BackupName) -> Self {
         self.backup_name = Some(name);
         self.config.settings.is_seed = true;
-        self.configure(|config| config.settings.mode = config.settings.mode.filter(|mode| *mode == Mode::Cold))
+        if crate::mode::companions_with_data(&self.config).is_empty() {
+            let mode = &mut self.config.settings.mode;
+            *mode = mode.filter(|mode| *mode == Mode::Cold);
+        }
+        self
     }
 
     /// Makes backups read all data, also those that the previous backup in the repository has. Restores then fetch the whole

@@ -347,6 +347,7 @@ impl Command {
             Command::Restore(_) | Command::Previous(_) | Command::Replay(_) | Command::Release(_) => true,
             Command::Format(_) | Command::Remove(_) => true,
             Command::Create(args) => args.recreate,
+            Command::Stop(args) => args.force,
             Command::Certs(args) => args.action.is_deployment(),
             _ => false,
         }

@@ -273,6 +273,7 @@ fn no_data_are_replaced_if_the_folder_means_another_cluster_than_the_environment
         "format",
         "remove",
         "run --recreate",
+        "stop --force",
     ] {
         for (folder, is_refused) in [(&project, true), (&other, true), (&same, false)] {
             let said = run(folder, command);

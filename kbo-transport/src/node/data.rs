@@ -54,6 +54,7 @@ impl NodeData for LocalNode {
             if self.is_companion() {
                 exit_cause = self.exit_cause(found, None).await;
                 sharers = self.judge_dirs(&found.facts, &mut dirs, links).await?;
+                start_risk = self.judge_companions_start(found).await;
             } else {
                 let (config, around) = self.kafka_config(found).await;
                 exit_cause = self.exit_cause(found, config.as_ref().ok()).await;

@@ -136,6 +136,14 @@ impl LocalNode {
         (reading.hazards, Some(risk))
     }
 
+    /// A companion is a program that kbo cannot read, and has no log dir. But its script may delete a topic at every start.
+    pub(super) async fn judge_companions_start(&self, container: &Inspected) -> Option<StartRisk> {
+        let around = self.surroundings(&container.env, &container.facts.mounts);
+        let reading = self.read_start(container, None, &around, true).await?;
+        let doubt = Doubt::gravest(reading.doubts).filter(|doubt| doubt.suspicion == Suspicion::Deletion);
+        doubt.map(StartRisk::new)
+    }
+
     async fn read_start(
         &self,
         container: &Inspected,

@@ -109,7 +109,7 @@ impl LocalNode {
         }
     }
 
-    fn surroundings(&self, env: &[(String, String)], mounts: &[Mount]) -> Surroundings {
+    pub(super) fn surroundings(&self, env: &[(String, String)], mounts: &[Mount]) -> Surroundings {
         let (spec, mounts) = (self.spec.clone(), mounts.to_vec());
         Surroundings {
             config_dir: self.config_dir(),

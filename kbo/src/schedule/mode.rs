@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kbo_core::plan::Mode;
 use kbo_core::preflight::FindingKind;
 use kbo_core::text::some_of;
 
@@ -45,13 +44,12 @@ impl Schedules {
             .like_this(config)
             .passphrases(Passphrases::default())
             .on_event(|_| ());
-        let planning = async { kbo.open().await?.plan_in(Mode::Instant, BackupKind::Data).await };
+        let planning = async { kbo.open().await?.plan_mode(BackupKind::Data).await };
         let plan = tokio::time::timeout(PATIENCE, Box::pin(planning)).await;
         let plan = plan.ok().and_then(Result::ok);
         let mut findings = plan.iter().flat_map(Plan::findings);
         if let Some(obstacle) = findings.find(|one| one.kind == FindingKind::NoFreeze) {
-            let why = format!("an instant backup is impossible ({obstacle})");
-            return undecided(why, "remove that obstacle");
+            return undecided(obstacle.to_string(), "remove that obstacle");
         }
         let is_seen = |plan: Plan| {
             plan.nodes()

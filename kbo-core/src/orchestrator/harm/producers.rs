@@ -36,14 +36,16 @@ impl Orchestrator {
         for (name, facts) in stopped.filter(|_| !self.settings.trusts_restarts) {
             let is_doubt =
                 |one: &&mut Finding| one.kind == FindingKind::DoubtfulRestart && one.node.as_ref() == Some(name);
+            let hint = format!("{way_out}; if you know that the start is harmless, add --trust-restart");
             // The warning goes on to say how the run would keep the records safe.
             let mut text = facts.doubt().map(in_doubt);
             for finding in findings.iter_mut().filter(is_doubt) {
-                finding.severity = Severity::Refusal;
+                (finding.severity, finding.hint) = (Severity::Refusal, Some(hint.clone()));
                 finding.message = text.take().unwrap_or_else(|| finding.message.clone());
-                finding.hint = Some(format!(
-                    "{way_out}; if you know that the start is harmless, add --trust-restart"
-                ));
+            }
+            if let Some(doubt) = facts.doubt().filter(|_| self.cluster.node(name).is_none()) {
+                let refusal = Finding::refusal(format!("it would restart, and {doubt}")).on(name);
+                findings.push(refusal.hint(hint).of_kind(FindingKind::DoubtfulRestart));
             }
         }
         if self.cluster.brokers().len() > 1 && !self.stopped_brokers(plan).is_empty() {

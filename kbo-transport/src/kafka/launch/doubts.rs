@@ -172,7 +172,7 @@ impl Audit<'_> {
                 None if operands[0] == "pipefail" => self.file(&operands[1..], site, true),
                 None => self.file(&operands, site, true),
             },
-            "curl" | "wget" if tools::requests_deletion(arguments) => self.note(Suspicion::Deletion, name, site),
+            _ if tools::requests_deletion(name, arguments) => self.note(Suspicion::Deletion, name, site),
             _ if is_kafkas(&words[at..], site) && tools::may_delete(&words[at..]) => {
                 self.note(Suspicion::Deletion, name, site);
             }

@@ -102,9 +102,11 @@ async fn with_a_companions_data_only_that_companions_records_may_lack_a_producer
     let instant = |settings: &mut Settings| settings.mode = Some(Mode::Instant);
     assert_eq!(backup(&fake, instant).await, Ok(InstantBackup));
 
-    let fake = FakeCluster::new(WITH_DATABASE);
-    fake.with("x1", |node| node.start_risk = Some(kbo_testing::doubtful_start(true)));
-    assert_refused(backup(&fake, |_| ()).await, &["in doubt", "--cold", "--instant"]);
+    for (name, why) in [("x1", "in doubt"), ("db1", "it would restart")] {
+        let fake = FakeCluster::new(WITH_DATABASE);
+        fake.with(name, |node| node.start_risk = Some(kbo_testing::doubtful_start(true)));
+        assert_refused(backup(&fake, |_| ()).await, &[why, "--cold", "--instant"]);
+    }
 }
 
 #[tokio::test]

@@ -23,6 +23,11 @@ pub(super) const CASES: &[Case] = &[
     })
     .long(),
     Case::new("doubt_a_script_that_deletes_a_topic_gets_no_restart_unasked", deleted).long(),
+    Case::new(
+        "doubt_a_companion_that_deletes_a_topic_gets_no_restart_unasked",
+        deleted_by_companion,
+    )
+    .long(),
 ];
 
 const AROUND: &str = "
@@ -123,4 +128,29 @@ fn deleted(scene: &mut Scene) -> Result<()> {
     // The other topic survives this start, and that must not end the doubt.
     kbo.expect(0, &["restart"])?.says("stays")?;
     kbo.expect(0, &["check"])?.says("in doubt").map(drop)
+}
+
+fn deleted_by_companion(scene: &mut Scene) -> Result<()> {
+    const APP: &str = "
+services:
+  app:
+    image: ${IMAGE}
+    init: true
+    depends_on: [kafka]
+    entrypoint: [sh, -c, '[ -e /tmp/begun ] && /opt/kafka/bin/kafka-topics.sh --bootstrap-server kafka:19092 --delete --topic orders; touch /tmp/begun; sleep infinity']
+    volumes: ['app:/app']
+volumes: {app: {}}";
+    let project = Project::filled(scene, Image::APACHE, &[APP])?;
+    let (kbo, records) = (&project.kbo, project.records("orders")?);
+    project.produce("other")?;
+    kbo.expect(0, &["backup"])?;
+    for command in [
+        &["restore", "latest", "--topic", "other", "--yes"][..],
+        &["backup", "--with-data", "app"],
+    ] {
+        kbo.expect(3, command)?
+            .says("it would restart")?
+            .says("kafka-topics.sh")?;
+    }
+    project.has(&records)
 }

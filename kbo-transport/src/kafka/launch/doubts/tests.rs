@@ -99,6 +99,10 @@ fn kafkas_own_tools_are_a_doubt_if_they_delete_or_reset() {
         "kafka-leader-election.sh --election-type UNCLEAN --all-topic-partitions",
         "kafka-run-class.sh org.apache.kafka.tools.TopicCommand --delete --topic orders",
         "java -cp x org.apache.kafka.tools.DeleteRecordsCommand --offset-json-file /all.json",
+        "kafka-configs.sh --alter --topic orders --add-config-file /short.properties",
+        "kafka-configs.sh --alter --topic orders --add-config \"$(cat /short)\"",
+        "rpk topic delete orders",
+        "/usr/local/bin/kafkactl reset offset g --oldest",
         "curl -XDELETE proxy/v3/clusters/c/topics/orders",
         "truncate -s0 /tmp/logs/*/*; kafka-topics.sh --delete --topic orders",
     ];
@@ -109,6 +113,7 @@ fn kafkas_own_tools_are_a_doubt_if_they_delete_or_reset() {
         "until kafka-topics.sh --bootstrap-server $(hostname):9092 --list; do sleep 1; done",
         "kafka-configs.sh --alter --entity-type users --entity-name a --add-config SCRAM-SHA-256=[password=b]",
         "kafka-configs.sh --bootstrap-server $(hostname):9092 --alter --entity-name $(cat /user) --add-config a=b",
+        "kafka-configs.sh --alter --entity-type users --entity-name a --add-config-file /secrets/a",
         "kafka-acls.sh --add --allow-principal User:a --operation Delete --topic orders",
         "kafka-console-producer.sh --topic reset --property parse.key=true </seed.txt",
         "kafka-server-start.sh /x.properties --override delete.topic.enable=true --override log.retention.hours=1",

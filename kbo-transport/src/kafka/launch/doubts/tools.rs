@@ -17,6 +17,13 @@ const HARMLESS: &str = "--create --list --describe --add";
 const WITH_VALUE: &str =
     "--bootstrap-server --bootstrap-controller --command-config --entity-name --topic --group --add-config";
 
+/// Words that make the tool for settings work on something that has no records.
+const OF_CLIENTS: &str = "users clients ips --user --client --ip";
+
+/// Other makers' tools for Kafka, and their subcommands that delete or reset.
+const CLIENTS: &str = "rpk kafkactl kaf kcl confluent topicctl";
+const CLIENTS_COMMANDS: &str = "delete delete-records trim-prefix reset reset-offsets seek rm";
+
 /// `words` begins with the tool, or with the program that runs its class.
 pub(super) fn may_delete(words: &[String]) -> bool {
     let runs_class = has("java kafka-run-class kafka-run-class.sh", base(&words[0]));
@@ -39,7 +46,13 @@ pub(super) fn may_delete(words: &[String]) -> bool {
     let is_open = is_named("topic group config acl")
         && (0..arguments.len()).any(|at| arguments[at].starts_with(UNKNOWN) && !is_value(at))
         && !arguments.iter().any(|word| has(HARMLESS, word));
-    is_named("delete reset") || is_open || arguments.iter().any(deletes)
+    // Settings that kbo cannot read may have a short retention.
+    let is_unread = |at: usize| {
+        arguments[at].starts_with("--add-config-file")
+            || at > 0 && arguments[at - 1] == "--add-config" && arguments[at].starts_with(UNKNOWN)
+    };
+    let sets_unread = (0..arguments.len()).any(is_unread) && !arguments.iter().any(|word| has(OF_CLIENTS, word));
+    is_named("delete reset") || is_open || sets_unread || arguments.iter().any(deletes)
 }
 
 fn is_option_that_deletes(word: &str) -> bool {
@@ -47,7 +60,8 @@ fn is_option_that_deletes(word: &str) -> bool {
     word.starts_with('-') && name.len() > 2 && OPTIONS.split(' ').any(|option| option.starts_with(name))
 }
 
-/// Whether an HTTP client sends DELETE, as it does to delete a topic through a REST proxy.
-pub(super) fn requests_deletion(arguments: &[String]) -> bool {
-    arguments.iter().any(|word| word.ends_with("DELETE"))
+/// Whether another client deletes or resets: an HTTP client with DELETE, as through a REST proxy, or another maker's tool.
+pub(super) fn requests_deletion(program: &str, arguments: &[String]) -> bool {
+    has("curl wget", program) && arguments.iter().any(|word| word.ends_with("DELETE"))
+        || has(CLIENTS, program) && arguments.iter().any(|word| has(CLIENTS_COMMANDS, word))
 }
