@@ -50,14 +50,16 @@ fn a_backup_whose_mode_kbo_chose_stays_while_either_table_keeps_it() {
             by_mode: Some(ByMode { cold, instant }),
             ..Policies::default()
         };
-        let candidates = [(20, true), (6, false), (5, true), (0, true)].map(|(days, mode_chosen)| Candidate {
-            instant: is_instant,
-            mode_chosen,
-            ..aged(24 * days)
-        });
+        let candidates =
+            [(20, true), (6, false), (5, true), (2, false), (0, true)].map(|(days, mode_chosen)| Candidate {
+                instant: is_instant,
+                mode_chosen,
+                ..aged(24 * days)
+            });
         let decisions = decide(now(), &policies, &candidates);
         let kept = Vec::from_iter(decisions.iter().map(|decision| decision.keep));
-        assert_eq!(kept, [false, false, true, true]);
+        // The last one of a named mode stays in any case.
+        assert_eq!(kept, [false, false, true, true, true]);
         assert_eq!(decisions[0].reasons, ["older than 14 days"]);
     }
 }
