@@ -235,7 +235,7 @@ pub(crate) fn recorded(world: &super::World, id: &str) -> Result<()> {
 }
 
 /// The same for one node of a manifest.
-pub(super) fn is_recorded(record: &serde_json::Value, version: &str) -> Result<()> {
+fn is_recorded(record: &serde_json::Value, version: &str) -> Result<()> {
     if record["kafka_version"] != version || record["clean_stop"]["clean"] != true || record["node_id"].is_null() {
         bail!(
             "wrong record in the manifest for {}, which runs Kafka {version}: version {}, clean stop {}, node id {}",

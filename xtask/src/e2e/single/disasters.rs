@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{Case, RESTORES, Scene};
 use crate::e2e::kbo::Kbo;
 use crate::e2e::repository::{beside_store, restic_on};
-use crate::e2e::{data, nodes, text};
+use crate::e2e::{data, text};
 use crate::lab::Single;
 use crate::test::example;
 
@@ -79,7 +79,10 @@ fn embedded(scene: &mut Scene) -> Result<()> {
     told.says(&id)?;
     scene.kbo.expect(0, &["verify", &id])?;
     let manifest = scene.kbo.json(&["show", &id])?;
-    nodes::is_recorded(&manifest["data"]["nodes"][0], &Single::version())?;
+    let (node, consistency) = (&manifest["data"]["nodes"][0], &manifest["data"]["consistency"]);
+    if node["kafka_version"] != Single::version().as_str() || consistency.is_null() {
+        bail!("it is no instant backup of this Kafka: {node} {consistency}");
+    }
     unchanged(scene, &digest).context("after the backup")?;
 
     write_since(scene)?;

@@ -186,9 +186,13 @@ fn compare_answers(scene: &Scene, root: &Path, release: &str) -> Result<()> {
     let words = [("{dir}", dir.as_str()), ("{container}", &scene.node.name)];
     let file = root.join(format!("kbo-cli/testdata/{release}/answers-with-a-cluster.jsonl"));
     answers::compare(&file, &words, |arguments| {
-        // Up to 0.5, `kbo release` without a topic meant all holds.
-        let all = arguments.ends_with(&["release", "--dry-run"]).then_some("--all");
-        let ran = scene.kbo.run(&[arguments, all.as_slice()].concat())?;
+        // The upgrade steps from 0.5, in which a backup without a mode was cold, and a release without a topic meant all holds.
+        let step = match arguments {
+            [.., "backup"] | [.., "backup", "--dry-run"] => Some("--cold"),
+            [.., "release", "--dry-run"] => Some("--all"),
+            _ => None,
+        };
+        let ran = scene.kbo.run(&[arguments, step.as_slice()].concat())?;
         Ok((ran.code(), ran.stdout))
     })
 }

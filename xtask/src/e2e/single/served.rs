@@ -75,7 +75,7 @@ fn held(scene: &mut Scene) -> Result<()> {
         scene.duplicate_registrations()? == turned_away,
         "the broker has waited for its old session"
     );
-    scene.kbo.expect(0, &["release"])?;
+    scene.kbo.expect(0, &["release", "--all"])?;
     wait_until("brief has its original retention", WHOLE, || {
         Ok(scene.retention("brief")? == Some(60_000))
     })
@@ -183,7 +183,7 @@ fn old(scene: &mut Scene) -> Result<()> {
         extended.is_some_and(|ms| ms < most),
         "holds have added up to {extended:?}"
     );
-    scene.kbo.expect(0, &["release"])?;
+    scene.kbo.expect(0, &["release", "--all"])?;
     let now = ["own", "default", "mixed"].map(|topic| scene.retention(topic).ok());
     ensure!(
         now == [Some(Some(59_000)), Some(None), Some(None)],
