@@ -179,12 +179,13 @@ pub fn export() -> Vec<Vec<u8>> {
 fn capture() -> Result<[Vec<u8>; 2], Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("seed.tar");
-    let (manifest, _) = CaptureFile::create(&path, false)?.write::<kbo::Error>(set_time(), |dir| {
-        dir.topic("orders", [7; 16], Default::default());
-        let mut log = dir.partition(0, 1..1000)?;
-        log.append(&topics()[0])?;
-        Ok(log.finish()?)
-    })?;
+    let (manifest, _) =
+        CaptureFile::create(&path, false)?.write::<kbo::Error>(set_time(), Default::default(), |dir| {
+            dir.topic("orders", [7; 16], 3, Default::default());
+            let mut log = dir.partition(0, 1..1000)?;
+            log.append(&topics()[0])?;
+            Ok(log.finish()?)
+        })?;
     let (backup, mut parts) = (OpenBackup::of_file(&path)?, serde_json::to_vec(&manifest)?);
     parts.push(0);
     let mut archive = backup.archives().archive(&manifest.archives[0])?;

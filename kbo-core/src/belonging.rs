@@ -96,6 +96,7 @@ mod tests {
             window: None,
             consistency: Consistency::default(),
             mode_chosen: false,
+            source: None,
             caveats: vec![],
             damage: None,
             degraded: vec![],

@@ -103,6 +103,9 @@ pub struct Manifest {
     /// Whether kbo has chosen between a cold and an instant backup. The retention of both then applies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mode_chosen: bool,
+    /// What a capture knows of its source. Those of 0.5 have neither this nor the topics' replication factors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<CapturedSource>,
     /// Reasons why the backup guarantees less than usual; empty for a clean backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
@@ -302,7 +305,21 @@ impl<'de> Deserialize<'de> for Sha256 {
     }
 }
 
+/// The cluster or the branch that a capture was read from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CapturedSource {
+    /// The settings of its brokers that clients notice.
+    pub settings: std::collections::BTreeMap<String, String>,
+    /// A branch gives one replica to every topic for which nobody has asked for a number.
+    pub is_branch: bool,
+}
+
 impl Manifest {
+    /// Whether a topic with one replica is known to have been meant so.
+    pub fn means_single_replicas(&self) -> bool {
+        self.format != CAPTURE_FORMAT || self.source.as_ref().is_some_and(|source| !source.is_branch)
+    }
+
     /// Whether a restore has made it of the data that it replaced.
     #[doc(hidden)]
     pub fn precedes_restore(&self) -> bool {

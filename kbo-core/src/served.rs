@@ -175,6 +175,14 @@ impl Expectation {
         }
     }
 
+    /// Expects a topic to have no records, and the same ends.
+    pub fn empty(&mut self, topic: &str) {
+        let partitions = self.topics.get_mut(topic).into_iter();
+        for partition in partitions.flat_map(|topic| topic.partitions.values_mut()) {
+            (partition.start, partition.committed, partition.records) = (partition.end, partition.end, 0);
+        }
+    }
+
     /// The offsets that a group has whichever replica its coordinator reads.
     pub(crate) fn least_offsets(&self, group: &str) -> &[Committed] {
         self.replicated

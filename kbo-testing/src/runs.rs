@@ -50,6 +50,7 @@ pub fn manifest(id: &BackupId, kind: BackupKind, cluster: &str) -> Manifest {
         window: None,
         consistency: Consistency::default(),
         mode_chosen: false,
+        source: None,
         caveats: vec![],
         damage: Some(vec![]),
         degraded: vec![],

@@ -147,6 +147,7 @@ public final class LabClient {
             case "read-group" -> readGroup();
             case "open-transaction" -> openTransaction();
             case "interleave" -> interleave();
+            case "pair" -> pair();
             case "decide-transaction" -> decideTransaction();
             case "many-headers" -> manyHeaders();
             case "allow" -> allow();
@@ -208,7 +209,9 @@ public final class LabClient {
         short replication = (short) number("replication", defaultReplicas());
         try (Admin admin = admin()) {
             admin.createTopics(List.of(new NewTopic(text("topic"), partitions, replication).configs(configs))).all().get();
-            waitForTopic(admin, text("topic"), partitions);
+            if (!options.containsKey("hasty")) {
+                waitForTopic(admin, text("topic"), partitions);
+            }
         }
         print(Map.of("created", text("topic"), "partitions", partitions));
     }
@@ -659,6 +662,32 @@ public final class LabClient {
             producer.abortTransaction();
         }
         print(Map.of("interleaved", text("topic")));
+    }
+
+    /** For some seconds, each transaction writes its number to two topics, and renews the key "last" in the second. Every third aborts. */
+    private void pair() throws Exception {
+        Properties config = probeConfig();
+        config.put("transactional.id", "lab-pair");
+        long end = System.nanoTime() + number("seconds", 10) * 1_000_000_000L;
+        int count = 0;
+        try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config)) {
+            producer.initTransactions();
+            for (; System.nanoTime() < end; count++) {
+                boolean aborts = count % 3 == 2;
+                byte[] key = ((aborts ? "aborted-" : "") + count).getBytes(StandardCharsets.UTF_8);
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(text("topic"), key, key));
+                producer.send(new ProducerRecord<>(text("second"), key, key));
+                producer.send(new ProducerRecord<>(text("second"), "last".getBytes(StandardCharsets.UTF_8), new byte[2000]));
+                producer.flush();
+                if (aborts) {
+                    producer.abortTransaction();
+                } else {
+                    producer.commitTransaction();
+                }
+            }
+        }
+        print(Map.of("transactions", count));
     }
 
     /** Commits 20 records in a topic that refuses the marker: the commit is decided, and stays so until its coordinator restarts. */

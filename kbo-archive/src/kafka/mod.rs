@@ -9,7 +9,7 @@
 //! | [`checkpoint`], `epochs`, [`meta_properties`], `lock` | the small files of log dirs and partitions |
 //! | `indexer`, `index` | all of these while they are archived, into an index of topics |
 //!
-//! `encoding` writes records and batches.
+//! `encoding` writes records and batches, and `trim` cuts a batch.
 
 pub mod checkpoint;
 mod codec;
@@ -24,3 +24,4 @@ pub mod metadata;
 pub(crate) mod records;
 pub mod rules;
 pub mod segment;
+pub(crate) mod trim;

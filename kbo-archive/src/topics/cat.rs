@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kbo_core::topics::{Held, Picture, Replica};
+use kbo_core::ports::topics::PartitionName;
+use kbo_core::topics::{Held, Picture, Replica, is_internal};
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
@@ -90,6 +91,42 @@ pub fn cat(
         }
     }
     Ok(())
+}
+
+/// Counts the records that the users' partitions have before their starts.
+///
+/// # Errors
+/// As for [`cat`].
+pub fn hidden_records(
+    backup: &dyn Opened,
+    mut picture: Picture,
+    watch: &Watch<'_>,
+) -> Result<BTreeMap<PartitionName, u64>, Error> {
+    let mut starts = vec![];
+    for (topic, partitions) in picture.topics.iter_mut().filter(|(name, _)| !is_internal(name)) {
+        for held in partitions.partitions.values_mut().filter_map(|one| one.held.as_mut()) {
+            let replica = &mut held.replica;
+            if replica.segments.first().is_some_and(|first| first.base < replica.start) {
+                starts.push((
+                    PartitionName::new(topic, replica.partition),
+                    std::mem::take(&mut replica.start),
+                ));
+            }
+        }
+    }
+    let mut counts = BTreeMap::new();
+    for (name, start) in starts {
+        let chosen = Chosen {
+            partition: Some(name.number),
+            offsets: 0..start,
+            ..Chosen::all_of(&name.topic)
+        };
+        cat(backup, &picture, &chosen, watch, &mut |_, _| {
+            *counts.entry(name.clone()).or_default() += 1;
+            Ok(true)
+        })?;
+    }
+    Ok(counts)
 }
 
 /// The part of a replica that is shown.

@@ -21,7 +21,7 @@ mod tally;
 pub use crate::format::index_frame::read as read_index;
 pub use crate::kafka::index::parse as parse_index;
 pub use crate::kafka::records::{Record, records_of};
-pub use cat::{Chosen, cat};
+pub use cat::{Chosen, cat, hidden_records};
 pub use decided::find_decided;
 pub use digest::{Digest, Excerpt, digests};
 pub use look::{holdings, look, unindexed};

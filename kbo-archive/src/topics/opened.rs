@@ -5,7 +5,7 @@ use std::io::Read;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 
 use crate::error::Error;
-use crate::format::reader::{Handler, unpack};
+use crate::format::reader::{Handler, oversized, unpack};
 use crate::format::tar::{Item, ItemKind};
 
 /// A committed backup, open for reading. It is not removed as long as this value exists. All methods block.
@@ -77,10 +77,11 @@ pub fn pass(
         folder: None,
         is_wanted: false,
         is_over: false,
+        declared: archive.raw_size,
         files,
     };
     let progress = |done| (watch.progress)(&archive.name, done);
-    match unpack(archive.sha256_of_bytes(), &mut passing, source, &progress, watch.cancel) {
+    match unpack(archive, &mut passing, source, &progress, watch.cancel) {
         Err(Error::Interrupted) if passing.is_over => Ok(()),
         read => read,
     }
@@ -95,6 +96,8 @@ struct FolderFilter<'a> {
     is_wanted: bool,
     /// Whether all wanted folders have passed.
     is_over: bool,
+    /// The bytes that the files from here on may have, by the manifest.
+    declared: u64,
     files: &'a mut dyn Files,
 }
 
@@ -120,6 +123,7 @@ impl FolderFilter<'_> {
 
 impl Handler for FolderFilter<'_> {
     fn begin(&mut self, item: &Item) -> Result<(), Error> {
+        self.declared = self.declared.checked_sub(item.size()).ok_or_else(oversized)?;
         self.is_wanted = match item.kind {
             ItemKind::File { size } => self.is_in_folder(&item.path)? && self.files.begin(&item.path, size)?,
             ItemKind::Dir | ItemKind::Symlink { .. } => false,

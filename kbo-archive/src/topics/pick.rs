@@ -11,7 +11,7 @@ use kbo_sha256::Hasher;
 
 use super::opened::{Files, Watch};
 use crate::error::Error;
-use crate::format::reader::Entries;
+use crate::format::reader::{Entries, declared};
 use crate::format::seekable::Decoder;
 use crate::format::tar::{Item, padding};
 
@@ -28,7 +28,7 @@ pub(crate) fn pick<R: Read + Seek>(
 ) -> Result<(), Error> {
     let folders: HashSet<&str> = folders.iter().map(String::as_str).collect();
     let (mut next, mut done, mut buffer) = (0_u64, 0, vec![0; PIECE]);
-    for entry in entries {
+    for entry in declared(archive, entries) {
         let entry = entry?;
         let (item, position) = (Item::of(&entry), next);
         let mut header = item.header();

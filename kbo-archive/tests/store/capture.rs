@@ -13,7 +13,7 @@ use kbo_archive::checkpoint::Offsets;
 use kbo_archive::partitions::Template;
 use kbo_archive::store::capture::{CaptureFile, PartitionLog};
 use kbo_archive::store::{OpenBackup, verify_held};
-use kbo_archive::topics::{Blueprint, Opened, holdings, look};
+use kbo_archive::topics::{Blueprint, Opened, holdings, look, records_of};
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::StageRequest;
 use kbo_core::ports::store::StoreError;
@@ -63,13 +63,22 @@ fn groups(offset: i64) -> BTreeMap<String, Vec<Committed>> {
 
 /// Captures `orders-0` and a group at its end, also over an existing file.
 fn write(path: &Path, offsets: Range<i64>, fill: Fill<'_>) -> Result<u64, Failure> {
-    let (_, size) = CaptureFile::create(path, true)?.write::<Failure>(Timestamp::from_millisecond(TIME)?, |dir| {
-        dir.topic("orders", [7; 16], [("retention.ms".to_owned(), "-1".to_owned())].into());
-        let mut log = dir.partition(0, offsets.clone())?;
-        fill(&mut log)?;
-        log.finish()?;
-        Ok(dir.groups(&groups(offsets.end))?)
-    })?;
+    let (_, size) = CaptureFile::create(path, true)?.write::<Failure>(
+        Timestamp::from_millisecond(TIME)?,
+        BTreeMap::new(),
+        |dir| {
+            dir.topic(
+                "orders",
+                [7; 16],
+                3,
+                [("retention.ms".to_owned(), "-1".to_owned())].into(),
+            );
+            let mut log = dir.partition(0, offsets.clone())?;
+            fill(&mut log)?;
+            log.finish()?;
+            Ok(dir.groups(&groups(offsets.end))?)
+        },
+    )?;
     Ok(size)
 }
 
@@ -122,6 +131,7 @@ fn round_trip(offsets: Range<i64>, fill: Fill<'_>) -> Found {
     assert!(report.is_ok(), "{report:?}");
     let picture = look(&backup, &WATCH).unwrap();
     assert_eq!(picture.groups, groups(offsets.end));
+    assert_eq!(picture.topics["orders"].replication(), 3);
     let records = read(&backup, &picture, &all_of("orders"));
 
     let log_dir = branch(&backup, temp.path());
@@ -146,8 +156,10 @@ fn round_trip(offsets: Range<i64>, fill: Fill<'_>) -> Found {
 #[test]
 fn a_partition_begins_inside_a_batch_and_takes_none_beyond_its_end() {
     let found = round_trip(11..16, &|log| log.append(&batches(&[10, 13, 16])));
-    assert_eq!((found.offsets, found.records), (11..16, vec![11, 12, 13, 14, 15]));
-    assert_eq!(found.segments, [(10, batches(&[10, 13]))]);
+    assert_eq!((&found.offsets, &found.records), (&(11..16), &vec![11, 12, 13, 14, 15]));
+    let mut stored = vec![];
+    records_of(&found.segments[0].1, &mut |record| stored.push(record.offset)).unwrap();
+    assert_eq!((found.segments[0].0, stored), (11, found.records));
 }
 
 #[test]
@@ -195,12 +207,12 @@ fn a_partition_that_retention_overtakes_begins_later_and_has_no_hole() {
     for before in [vec![], batches(&[0])] {
         let found = round_trip(0..12, &|log| {
             log.append(&before)?;
-            log.begin_at(10);
+            assert!(log.begin_at(10));
             assert_eq!(log.wanted(), Some(10));
             log.append(&batches(&[9]))
         });
         assert_eq!((found.offsets, found.records), (10..12, vec![10, 11]));
-        let found = round_trip(0..12, &|log| log.append(&before).map(|()| log.begin_at(50)));
+        let found = round_trip(0..12, &|log| log.append(&before).map(|()| assert!(log.begin_at(50))));
         assert_eq!((found.offsets, found.records), (12..12, vec![]));
     }
 }

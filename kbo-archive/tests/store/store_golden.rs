@@ -209,6 +209,7 @@ fn full() -> Manifest {
         }),
         consistency: Consistency::default(),
         mode_chosen: false,
+        source: None,
         caveats: vec!["the stop was unclean".to_owned()],
         damage: None,
         degraded: vec![],

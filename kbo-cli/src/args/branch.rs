@@ -31,6 +31,9 @@ pub(crate) struct BranchArgs {
     /// Listen on all interfaces of the engine's machine, without a password
     #[arg(long)]
     pub(crate) publish: bool,
+    /// Let every user of this machine connect, even if only you may read the backup or the file
+    #[arg(long)]
+    pub(crate) all_users: bool,
     /// Keep the branch and its template until you remove them, also after a command
     #[arg(long)]
     pub(crate) keep: bool,
@@ -53,6 +56,12 @@ pub(crate) struct BranchSource {
     /// Let Kafka delete and compact records as their topics say
     #[arg(long)]
     pub(crate) let_expire: bool,
+    /// Give the broker a setting, such as auto.create.topics.enable=false; repeat it for more
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::topics::setting)]
+    pub(crate) set: Vec<(String, String)>,
+    /// Keep the records in the configuration topic of Kafka Connect; they have passwords, and a worker would run the connectors
+    #[arg(long)]
+    pub(crate) connect_configs: bool,
 }
 
 impl BranchSource {

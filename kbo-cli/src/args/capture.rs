@@ -30,6 +30,9 @@ pub(crate) struct CaptureArgs {
     /// Read at most so much in a second, such as 500K or 20M
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub(crate) rate: Option<NonZeroU64>,
+    /// Also take the configuration topic of Kafka Connect, which has the connectors' passwords
+    #[arg(long)]
+    pub(crate) connect_configs: bool,
     /// Replace the file if it exists
     #[arg(long)]
     pub(crate) force: bool,

@@ -1,7 +1,9 @@
 //! `kbo branch` and `kbo image`
 
 use std::ffi::OsString;
+use std::fs::Permissions;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
@@ -30,6 +32,8 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     (how.image, how.network, how.let_expire) = (source.image.clone(), args.network.clone(), source.let_expire);
     (how.keep, how.idle) = (args.keep, Duration::from_secs(args.idle));
     (how.hostname, how.port, how.publish) = (args.hostname.clone(), args.port, args.publish);
+    (how.settings, how.connect_configs) = (source.set.iter().cloned().collect(), source.connect_configs);
+    how.all_users = args.all_users;
     let mut saving = Capture::of(None::<String>);
     (saving.force, saving.cancel) = (args.force, context.cancel.clone());
     args.save.iter().try_for_each(|file| saving.check(file))?;
@@ -73,11 +77,16 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
             // As in a shell.
             if error.kind() == ErrorKind::NotFound { 127 } else { 126 }
         });
+    // A branch that is lost says so when it is removed.
+    let rejection = branch.look().await.ok().flatten().and_then(|info| info.rejection());
+    output::warnings(rejection.as_slice());
     let mut saved = Ok(());
     match &args.save {
         Some(file) if code == 0 => {
             interrupt::take_back();
-            let captured = saving.run(file, watcher(&context.progress, "capture")).await;
+            let captured = branch
+                .save_with(saving, file, watcher(&context.progress, "capture"))
+                .await;
             let caution = if args.empty {
                 ""
             } else {
@@ -115,7 +124,10 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
     }
     let mut command = tokio::process::Command::new(program);
     // A command that keeps no state runs without a temporary folder too.
-    let state = tempfile::TempDir::with_prefix("kbo-state-");
+    let state = tempfile::Builder::new()
+        .prefix("kbo-state-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
     match &state {
         Ok(folder) => command.env("KBO_STATE_DIR", folder.path()),
         Err(_) => command.env_remove("KBO_STATE_DIR"),
@@ -150,6 +162,7 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
 pub(super) async fn image(context: &Reading<'_>, args: &ImageArgs) -> Ended {
     let (source, mut how) = (&args.source, Imaging::new(&args.tag));
     (how.image, how.let_expire) = (source.image.clone(), source.let_expire);
+    (how.settings, how.connect_configs) = (source.set.iter().cloned().collect(), source.connect_configs);
     let watch = watcher(&context.progress, &source.backup);
     let image = match &context.source {
         Source::Cluster(opened, backup) => opened.cluster.image(backup, &how, watch).await?,

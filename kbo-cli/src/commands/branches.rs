@@ -25,7 +25,8 @@ pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
                      `docker rm --force --volumes {host}` removes it with them"
                 )
             };
-            let warnings = Vec::from_iter(list.silent.iter().map(warning));
+            let rejections = list.branches.iter().filter_map(BranchInfo::rejection);
+            let warnings = Vec::from_iter(list.silent.iter().map(warning).chain(rejections));
             output::warnings(&warnings);
             Ok(done(&list, summary(&branches, &list))?.warnings(warnings))
         }

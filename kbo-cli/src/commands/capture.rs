@@ -15,13 +15,10 @@ pub(super) async fn run(args: &CaptureArgs, global: &Global) -> Ended {
     let mut capture = Capture::of(&args.bootstrap);
     (capture.command_config, capture.topics) = (args.command_config.clone(), args.topic.clone());
     (capture.since, capture.last) = (Time::range(args.since, None).0, args.last);
-    (capture.rate, capture.force) = (args.rate, args.force);
+    (capture.rate, capture.force, capture.connect_configs) = (args.rate, args.force, args.connect_configs);
     let progress = super::attend(global, Needs::StoreLong, None, &capture.cancel)?;
     let captured = capture.run(&args.file, watcher(&progress, "capture")).await?;
-    let verdict = format!(
-        "{}; it holds real records, aborted ones too, and its partitions are not of one instant",
-        verdict(&captured)
-    );
+    let verdict = format!("{}; it holds real records, aborted ones too", verdict(&captured));
     let answer = Answer::new(Outcome::Done, &captured).lifted().about(Some(&captured.id));
     Ok(answer.verdict(verdict).warnings(captured.warnings))
 }

@@ -3,7 +3,7 @@
 use kbo::Wanted;
 use kbo::backups::{Part, VerifyMode};
 use kbo::seed::Seed;
-use kbo::text::{agreeing, counted, one_line, some_of};
+use kbo::text::{agreeing, counted, one_line, quoted, some_of};
 use serde_json::json;
 
 use super::source::{Reading, Source};
@@ -68,8 +68,22 @@ async fn file(reading: &Reading<'_>, seed: &Seed, mode: VerifyMode, how: &str) -
     } else {
         format!("DAMAGED: {seed}")
     };
+    let mut warnings = vec![];
+    if report.is_ok() && mode != VerifyMode::Quick {
+        let hidden = seed.hidden_records().await?;
+        let places = Vec::from_iter(hidden.iter().map(|(name, count)| format!("{count} in {name}")));
+        if !places.is_empty() {
+            warnings.push(format!(
+                "{seed} holds hidden records, which lie before the start of their partitions: {}; `kbo branch {} --save NEW -- true` writes a seed without them",
+                places.join(", "),
+                quoted(&seed.to_string())
+            ));
+        }
+    }
+    output::warnings(&warnings);
     Ok(Answer::new(outcome(report.is_ok()), &json!({ "backups": [report] }))
         .about(Some(seed.id()))
+        .warnings(warnings)
         .verdict(verdict))
 }
 

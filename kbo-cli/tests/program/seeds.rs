@@ -129,3 +129,99 @@ fn a_capture_is_neither_imported_nor_restored() {
     says(&scene, "import seed.tar", 2, "kbo replay seed.tar");
     says(&scene, "cat seed.tar other", 2, "`kbo topics seed.tar`");
 }
+
+#[test]
+fn verify_names_the_hidden_records_of_a_seed_of_0_5() {
+    let scene = with_capture();
+    assert_eq!(done(&scene, "verify seed.tar")["warnings"], json!([]));
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kbo-archive/testdata/0.5/seeds/last.tar");
+    fs::copy(golden, scene.temp.path().join("last.tar")).unwrap();
+    says(&scene, "verify last.tar", 0, "15 in orders-0, 15 in orders-1");
+}
+
+#[test]
+fn a_seed_that_has_more_than_it_declares_is_damaged_for_every_reader() {
+    let scene = with_capture();
+    let file = scene.temp.path().join("seed.tar");
+    let sh = "tar -xf seed.tar && cd 2* && sed -i -E 's/\"raw_size\": *[0-9]+/\"raw_size\": 10/' manifest.json \
+        && sha256sum manifest.json *.zst >SHA256SUMS && cd .. && tar -cf seed.tar --no-recursion 2* 2*/manifest.json 2*/SHA256SUMS 2*/*.zst";
+    let made = Command::new("sh")
+        .args(["-c", sh])
+        .current_dir(file.parent().unwrap())
+        .status();
+    assert!(made.unwrap().success());
+    for line in ["verify seed.tar", "cat seed.tar orders"] {
+        says(&scene, line, 5, "more than its manifest says");
+    }
+}
+
+#[test]
+fn a_file_behind_a_link_is_replaced_and_the_link_stays() {
+    let scene = with_capture();
+    let link = scene.temp.path().join("link.tar");
+    std::os::unix::fs::symlink("seed.tar", &link).unwrap();
+    done(&scene, &format!("export {ID} link.tar --force"));
+    assert!(link.is_symlink());
+    assert_eq!(done(&scene, "verify seed.tar")["id"], ID);
+}
+
+#[test]
+fn a_clients_file_is_followed_or_refused_and_gets_nothing_of_a_node() {
+    let scene = Scene::new();
+    let write = |name: &str, text: &str| fs::write(scene.temp.path().join(name), text).unwrap();
+    // Nothing listens there, and neither file gets so far.
+    let line = "capture --bootstrap 127.0.0.1:1 --command-config client.properties seed.tar";
+    write(
+        "client.properties",
+        "security.protocol=SSL\nssl.key.location=a.key\nssl.protocol=TLSv1.3\n",
+    );
+    says(&scene, line, 2, "sets ssl.key.location, which");
+
+    write(
+        "client.properties",
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n",
+    );
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    write(
+        "jaas.conf",
+        &format!("KafkaServer {{ {module} username=\"admin\" password=\"a\"; }};"),
+    );
+    let options = format!(
+        "-Djava.security.auth.login.config={}/jaas.conf",
+        scene.temp.path().display()
+    );
+    let said = kbo(&scene, line).env("KAFKA_OPTS", options).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&said.stderr).contains("has no sasl.jaas.config"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn a_setting_that_would_break_the_isolation_is_refused_before_any_engine_is_asked() {
+    let scene = with_capture();
+    says(
+        &scene,
+        "branch --empty --set log.dirs=/",
+        2,
+        "--set log.dirs is refused",
+    );
+    says(
+        &scene,
+        "image seed.tar --tag a --set metric.reporters=a.B",
+        2,
+        "--set metric.reporters is refused",
+    );
+}
+
+#[test]
+fn a_capture_of_0_5_does_not_know_its_replication_factor() {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kbo-archive/testdata/0.5/seeds");
+    for (file, expected) in [("capture.tar", false), ("export.tar", true)] {
+        let seed = kbo_archive::store::OpenBackup::of_file(&golden.join(file)).unwrap();
+        assert_eq!(
+            kbo_archive::topics::Opened::manifest(&seed).means_single_replicas(),
+            expected
+        );
+    }
+}

@@ -110,6 +110,12 @@ pub enum FileKind {
 }
 
 impl ArchiveRecord {
+    /// The most that its tar can take, if it is what it says. An entry has headers with two paths at most.
+    pub fn unpacked_size(&self) -> u64 {
+        let overhead = self.entries.saturating_add(1).saturating_mul(10 << 10);
+        self.raw_size.saturating_add(overhead)
+    }
+
     /// File name of an archive: `<node>.<dataset>.tar.zst`.
     pub fn file_name(node: &NodeName, dataset: Dataset) -> String {
         format!("{node}.{dataset}.tar.zst")

@@ -1,6 +1,7 @@
 //! The port of a branch. Clients reach Kafka through it, so the host knows when a branch is idle, and no client reaches one that is
 //! not proven yet or is removed.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use kbo_core::ports::node::NodeError;
 
 use super::door::{Alias, Passage, taken};
 use super::ports::{Offer, Port};
-use super::{cannot, lock};
+use super::{cannot, lock, peer};
 
 /// A port. It closes when this is dropped.
 pub(super) struct Gate {
@@ -31,11 +32,15 @@ struct Traffic {
     is_closed: AtomicBool,
     /// The number of connections, and when the last one ended.
     clients: Mutex<(usize, Instant)>,
+    /// The users whose clients it has not let in.
+    turned_away: Mutex<BTreeSet<u32>>,
 }
 
 /// Where a gate leads.
 struct Target {
     kafka: SocketAddr,
+    /// The only users whose clients get there.
+    users: Option<Vec<u32>>,
     before_answer: Box<dyn Fn() + Send + Sync>,
     is_replaced: AtomicBool,
 }
@@ -47,6 +52,7 @@ impl Gate {
             target: Mutex::default(),
             is_closed: AtomicBool::new(false),
             clients: Mutex::new((0, Instant::now())),
+            turned_away: Mutex::default(),
         };
         let own = port.offer.address;
         let address = hostname.map_or_else(|| own.to_string(), |name| format!("{name}:{}", own.port()));
@@ -100,10 +106,12 @@ impl Gate {
     pub(super) fn open(
         &self,
         kafka: SocketAddr,
+        users: Option<Vec<u32>>,
         before_answer: impl Fn() + Send + Sync + 'static,
     ) -> Result<bool, NodeError> {
         let target = Arc::new(Target {
             kafka,
+            users,
             before_answer: Box::new(before_answer),
             is_replaced: AtomicBool::new(false),
         });
@@ -135,6 +143,10 @@ impl Gate {
             .map_err(cannot("start a thread"))
     }
 
+    pub(super) fn turned_away(&self) -> Vec<u32> {
+        lock(&self.traffic.turned_away).iter().copied().collect()
+    }
+
     /// For how long no client has been connected.
     pub(super) fn idle(&self) -> Duration {
         match *lock(&self.traffic.clients) {
@@ -159,6 +171,13 @@ impl Drop for Gate {
 
 impl Traffic {
     fn carry(&self, client: &TcpStream, target: &Target) -> io::Result<()> {
+        if let Some(users) = &target.users {
+            let user = peer::user_of(client);
+            if user.is_none_or(|user| !users.contains(&user)) {
+                lock(&self.turned_away).extend(user);
+                return Ok(());
+            }
+        }
         let kafka = TcpStream::connect(target.kafka)?;
         client.set_nodelay(true).and(kafka.set_nodelay(true))?;
         lock(&self.clients).0 += 1;
@@ -202,6 +221,24 @@ fn a_gate_stays_shut_if_somebody_has_knocked_while_its_kafka_started() {
         rustix::event::PollFlags::IN,
     )];
     rustix::event::poll(&mut arrival, None).unwrap();
-    assert!(!gate.open(kafka.local_addr().unwrap(), || ()).unwrap());
+    assert!(!gate.open(kafka.local_addr().unwrap(), None, || ()).unwrap());
     assert_eq!(client.read(&mut [0]).unwrap(), 0);
+}
+
+#[test]
+fn a_gate_lets_in_only_the_named_users_and_says_whom_it_has_turned_away() {
+    let (server, own) = (
+        super::server::Server::without_kafka(),
+        rustix::process::geteuid().as_raw(),
+    );
+    let (gate, kafka) = (&server.gates[0], std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = kafka.local_addr().unwrap();
+    assert!(gate.open(address, Some(vec![own]), || ()).unwrap());
+    let mut client = TcpStream::connect(gate.address()).unwrap();
+    kafka.accept().unwrap().0.write_all(b"k").unwrap();
+    assert_eq!((client.read(&mut [0]).unwrap(), gate.turned_away()), (1, vec![]));
+
+    assert!(gate.open(address, Some(vec![own + 1]), || ()).unwrap());
+    let mut client = TcpStream::connect(gate.address()).unwrap();
+    assert_eq!((client.read(&mut [0]).unwrap(), gate.turned_away()), (0, vec![own]));
 }

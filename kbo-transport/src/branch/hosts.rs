@@ -18,7 +18,9 @@ use super::door::Door;
 use super::owner::LABEL;
 use super::ports::QUIET;
 use super::shortcut::Shortcut;
-use super::{BranchInfo, Demand, Entrance, Network, Order, Owner, ROOT, SOCKET, Wish, rota};
+use super::{
+    Adaptations, BranchInfo, BranchList, Demand, Entrance, Network, Order, Owner, Purpose, ROOT, SOCKET, Wish, rota,
+};
 use crate::carriers::docker::Throwaway;
 use crate::drill::line::{Line, SILENCE, failed};
 use crate::drill::sandbox::body;
@@ -213,9 +215,9 @@ pub(super) fn is_running(container: &ContainerInspectResponse) -> bool {
 
 impl Host {
     /// Takes the template of a backup, and returns whether it exists. If not, the caller checks, unpacks and seals it.
-    pub async fn claim(&mut self, manifest: &Manifest) -> Result<bool, NodeError> {
+    pub async fn claim(&mut self, manifest: &Manifest, purpose: Purpose) -> Result<bool, NodeError> {
         // Two stores or files can have different backups under one id. The manifest has the hashes of all archives.
-        let sum = hex::encode(Sha256::digest(json!(manifest).to_string()));
+        let sum = hex::encode(Sha256::digest(json!([manifest, purpose]).to_string()));
         self.ask(Order::Claim(format!("{} {sum}", manifest.id))).await
     }
 
@@ -235,8 +237,8 @@ impl Host {
         self.ask(Order::Check(bytes, is_for_branches)).await
     }
 
-    pub async fn seal(&mut self, manifest: Manifest, blueprint: Blueprint) -> Result<(), NodeError> {
-        self.ask(Order::Seal(Box::new((manifest, blueprint)))).await
+    pub async fn seal(&mut self, manifest: Manifest, blueprint: Blueprint, purpose: Purpose) -> Result<(), NodeError> {
+        self.ask(Order::Seal(Box::new((manifest, blueprint, purpose)))).await
     }
 
     /// Starts a branch. One that is meant for this machine has answered this process when the call returns.
@@ -332,6 +334,17 @@ impl Host {
 
     pub async fn reset(&mut self, name: &str) -> Result<BranchInfo, NodeError> {
         self.ask(Order::Reset(name.to_owned())).await
+    }
+
+    /// Waits until the branch shows all that it has acknowledged, and returns what kbo has changed in it.
+    pub async fn settle(&mut self) -> Result<Adaptations, NodeError> {
+        self.ask(Order::Settle).await
+    }
+
+    /// What is known of a branch now, if it exists.
+    pub async fn info(&mut self, name: &str) -> Result<Option<BranchInfo>, NodeError> {
+        let all: BranchList = self.ask(Order::List).await?;
+        Ok(all.branches.into_iter().find(|branch| branch.name == name))
     }
 
     pub async fn detach(mut self) -> Result<BranchInfo, NodeError> {

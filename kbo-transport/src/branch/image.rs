@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::hosts::is_running;
 use super::network::PROBE;
-use super::{Host, Hosts, IMAGE_DATA, Order, ROOT, forwarder};
+use super::{Host, Hosts, IMAGE_DATA, IMAGE_PORT, Order, ROOT, forwarder};
 use crate::drill::logs::last_errors;
 use crate::engine_api::containers::{self, is_for_branches};
 
@@ -35,6 +35,8 @@ pub struct ImageWish<'a> {
     pub base: &'a str,
     pub tag: &'a str,
     pub lets_expire: bool,
+    /// Settings of the broker.
+    pub settings: &'a BTreeMap<String, String>,
     /// Time for its Kafka to serve the backup.
     pub patience: Duration,
 }
@@ -49,10 +51,13 @@ impl Hosts {
         cancel: &Cancel,
     ) -> Result<(Served, Vec<String>), NodeError> {
         let making = async {
-            let lets_expire = wish.lets_expire;
-            let (variables, warnings) = host.ask(Order::Export { lets_expire }).await?;
-            let image = self.commit(&host.line.container, wish.base, variables).await?;
-            let served = self.try_out(&mut host, &image, wish.patience).await?;
+            let (lets_expire, settings) = (wish.lets_expire, wish.settings.clone());
+            let (variables, advertised, warnings): (_, String, _) =
+                host.ask(Order::Export { lets_expire, settings }).await?;
+            let image = self
+                .commit(&host.line.container, wish.base, variables, &advertised)
+                .await?;
+            let served = self.try_out(&mut host, &image, &advertised, wish.patience).await?;
             self.tag(&image, wish.tag).await.map(|()| (served, warnings))
         };
         let made = tokio::select! {
@@ -124,14 +129,27 @@ impl Hosts {
     }
 
     /// Returns the id of the new image, which has a temporary tag.
-    async fn commit(&self, host: &str, base: &str, variables: Vec<String>) -> Result<String, NodeError> {
+    async fn commit(
+        &self,
+        host: &str,
+        base: &str,
+        variables: Vec<String>,
+        advertised: &str,
+    ) -> Result<String, NodeError> {
         let (name, docker) = (
             format!("{host}{LAYER}"),
             self.engine.docker.clone().with_timeout(COPYING),
         );
-        self.engine
-            .create(&name, json!({ "Image": base, "Env": variables }))
-            .await?;
+        let found = docker.inspect_image(base).await;
+        let found = found.map_err(|error| self.engine.error(&format!("inspect the image {base}"), &error))?;
+        let config = found.config.unwrap_or_default();
+        let mut body = json!({ "Image": base, "Env": variables });
+        // Testcontainers replace the command with one that sets the address, so an entrypoint must not ask for it.
+        match config.cmd.filter(|command| !command.is_empty()) {
+            Some(command) => body["Cmd"] = json!(guarded(advertised, command)),
+            None => body["Entrypoint"] = json!(guarded(advertised, config.entrypoint.unwrap_or_default())),
+        }
+        self.engine.create(&name, body).await?;
         let from = DownloadFromContainerOptions {
             path: format!("{ROOT}{IMAGE_DATA}"),
         };
@@ -159,13 +177,20 @@ impl Hosts {
     }
 
     /// Runs an image as `docker run` does, but in the host's network, which leads nowhere. It ends with the host.
-    async fn try_out(&self, host: &mut Host, image: &str, patience: Duration) -> Result<Served, NodeError> {
+    async fn try_out(
+        &self,
+        host: &mut Host,
+        image: &str,
+        advertised: &str,
+        patience: Duration,
+    ) -> Result<Served, NodeError> {
         let (name, shared) = (
             format!("{}{TRIAL}", host.line.container),
             format!("container:{}", host.line.container),
         );
         let body = json!({
             "Image": image,
+            "Env": [format!("{advertised}=PLAINTEXT://localhost:{IMAGE_PORT}")],
             "HostConfig": { "NetworkMode": shared, "PidMode": shared },
         });
         self.engine.run(&name, body).await?;
@@ -211,4 +236,18 @@ impl Hosts {
         let tagged = self.engine.docker.tag_image(image, Some(options)).await;
         tagged.map_err(|error| self.engine.error(&format!("tag the image as {name}"), &error))
     }
+}
+
+/// The command, if the variable with the advertised address is set. A guess would send the image's clients to whatever Kafka has that port.
+fn guarded(advertised: &str, command: Vec<String>) -> Vec<String> {
+    let script = format!(
+        "[ -n \"${advertised}\" ] || {{ echo 'This Kafka needs the address at which its clients reach it. If you publish it with \
+         -p {IMAGE_PORT}:{IMAGE_PORT}, add this to docker run, and with another port of the host name that one:' >&2; \
+         echo '  -e {advertised}=PLAINTEXT://localhost:{IMAGE_PORT}' >&2; exit 2; }}; exec \"$@\""
+    );
+    ["/bin/sh", "-c", &script, "kbo"]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(command)
+        .collect()
 }

@@ -16,9 +16,12 @@
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
-//! | `ports`, `gate` | in the host | which port a branch may get; the port of a branch |
-//! | `applications`, `deleted` | in the host | warns of what is not isolated; frees the space of deleted topics |
+//! | `allowed`, `adaptations` | on both sides | which settings a branch takes; what it has changed to suit one node |
+//! | `ports`, `gate`, `peer` | in the host | which port a branch may get; the port of a branch; the user of a client |
+//! | `applications`, `deleted` | in the host | empties Connect's configurations, and warns of what is not isolated; frees the space of deleted topics |
 
+mod adaptations;
+mod allowed;
 mod applications;
 #[cfg(target_os = "linux")]
 mod daemon;
@@ -35,6 +38,8 @@ mod jvm;
 mod listing;
 mod network;
 mod owner;
+#[cfg(target_os = "linux")]
+mod peer;
 mod ports;
 #[cfg(target_os = "linux")]
 mod registry;
@@ -51,6 +56,7 @@ mod spares;
 #[cfg(target_os = "linux")]
 mod unsynced;
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -62,7 +68,10 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::served::Served;
 use serde::{Deserialize, Serialize};
 
-pub use applications::{is_key_of_connect, is_named_for_connect};
+pub use adaptations::Adaptations;
+use adaptations::Overruled;
+pub use allowed::objection;
+pub use applications::is_record_of_connect;
 #[cfg(target_os = "linux")]
 pub use daemon::serve;
 pub use door::Alias;
@@ -112,6 +121,23 @@ pub struct BranchInfo {
     pub served: Served,
     /// How it differs from the backup, beyond what every branch does.
     pub warnings: Vec<String>,
+    /// The ids of the users of this machine whose clients it has not let in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub turned_away: Vec<u32>,
+}
+
+impl BranchInfo {
+    /// Says whom it has turned away, if anybody.
+    pub fn rejection(&self) -> Option<String> {
+        let users = Vec::from_iter(self.turned_away.iter().map(u32::to_string));
+        (!users.is_empty()).then(|| {
+            format!(
+                "the branch {} has turned away clients with the user id {}, because only its owner may read its source; --all-users lets in every user of this machine",
+                self.name,
+                users.join(", ")
+            )
+        })
+    }
 }
 
 /// Whether the Kafka of a branch runs.
@@ -169,6 +195,19 @@ pub struct Wish {
     /// A port for them that is not of kbo's choice.
     pub port: Option<u16>,
     pub alias: Option<Alias>,
+    /// Settings of the broker.
+    pub settings: BTreeMap<String, String>,
+    /// The ids of the only users whose clients get in, if the host can see those.
+    pub users: Option<Vec<u32>>,
+}
+
+/// What a template is made for.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Purpose {
+    /// An image has no byte of a deleted record.
+    pub is_image: bool,
+    /// Whether the configuration topic of Kafka Connect keeps its records.
+    pub has_connect_configs: bool,
 }
 
 /// Where clients reach the branches of a host.
@@ -203,7 +242,7 @@ enum Order {
     /// Refuse unless there is room for so many bytes, and unless branches could start if `true`.
     Check(u64, bool),
     /// Finish the template, whose archives are unpacked.
-    Seal(Box<(Manifest, Blueprint)>),
+    Seal(Box<(Manifest, Blueprint, Purpose)>),
     /// Tell the [`Demand`] that this line is to meet, if there is one.
     Demand(Entrance),
     Supply(Vec<ports::Offer>),
@@ -215,11 +254,14 @@ enum Order {
     AwaitDoors,
     /// Let the line's branch outlive the line.
     Detach,
+    /// Wait until the broker of the line's branch shows all that its controller has acknowledged, and tell the [`Adaptations`].
+    Settle,
     /// Remove the line's branch.
     Release,
-    /// Make the log dir of an image, and tell the image's variables and the warnings.
+    /// Make the log dir of an image, and tell the image's variables, the name of the one for its address, and the warnings.
     Export {
         lets_expire: bool,
+        settings: BTreeMap<String, String>,
     },
     /// Tell what a container of that image serves in the host's network, or why that is not the backup yet.
     Prove,

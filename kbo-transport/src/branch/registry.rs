@@ -128,6 +128,7 @@ impl Branch {
             kept: wish.keep,
             served: server.served.clone(),
             warnings: server.warnings.clone(),
+            turned_away: vec![],
         };
         Self {
             server,
@@ -162,6 +163,7 @@ impl Branch {
             expires: self
                 .time_left()
                 .and_then(|left| Timestamp::now().checked_add(left).ok()),
+            turned_away: self.server.gates[0].turned_away(),
             ..self.info.clone()
         }
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use kbo_archive::metadata;
-use kbo_core::ports::node::NodeError;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::served::Served;
 
@@ -16,9 +16,9 @@ use super::gate::Gate;
 use super::jvm::{Java, Jvm};
 use super::registry::Unpacked;
 use super::settings::{MIN_ISR, is_before_3_8};
-use super::{ROOT, Wish, cannot, deleted, lock};
+use super::{Adaptations, Overruled, ROOT, Wish, cannot, deleted, lock};
 use crate::carriers::unique_tag;
-use crate::drill::setup::text;
+use crate::drill::setup::{Properties, text};
 use crate::kafka::Plain;
 
 /// Time between two questions to a Kafka that is about to give the right answer.
@@ -32,6 +32,9 @@ pub(super) struct Server {
     pub(super) gates: Arc<[Gate]>,
     pub(super) served: Served,
     pub(super) warnings: Vec<String>,
+    /// The settings that the user has asked for.
+    pub(super) asked: Properties,
+    adaptations: Arc<Mutex<Adaptations>>,
     folder: PathBuf,
     /// Where the gates lead.
     listeners: [SocketAddr; 2],
@@ -47,6 +50,8 @@ impl Server {
             gates,
             served: Served::default(),
             warnings: vec![],
+            asked: wish.settings.clone(),
+            adaptations: Arc::default(),
             folder: Path::new(ROOT).join(unique_tag()),
             listeners: [kafka, second],
             jvm: None,
@@ -61,6 +66,7 @@ impl Server {
             &Vec::from_iter(server.gates.iter().map(Gate::address)),
             listeners,
         );
+        let settings = settings.with(&wish.settings);
         backup
             .template
             .link(&log_dir, &settings.metadata, Some(&backup.cluster_id))?;
@@ -81,6 +87,7 @@ impl Server {
                 Err(_) => std::thread::sleep(pause + begun.elapsed() / 20),
             }
         };
+        knows(kafka, &wish.settings)?;
         // Otherwise the first client would be told to ask again, which some do only after a second.
         let (broker, begun) = (Plain::at(kafka), Instant::now());
         while broker.warm_up(WARM_UP).is_err() && begun.elapsed() < WARM_UP {
@@ -92,7 +99,7 @@ impl Server {
         if let Some(delay) = settings.deletion_delay {
             server.sweeper = Some(deleted::keep_sweeping(log_dir, delay).map_err(cannot("start a thread"))?);
         }
-        server.warnings = settings.warnings;
+        (server.warnings, *lock(&server.adaptations)) = (settings.warnings, settings.adaptations);
         let alone = jvm
             .alone
             .iter()
@@ -102,22 +109,50 @@ impl Server {
     }
 
     /// Lets clients in, unless [somebody has knocked](Gate::open).
-    pub(super) fn open(&self, java: &Java) -> Result<bool, NodeError> {
+    pub(super) fn open(&self, java: &Java, wish: &Wish) -> Result<bool, NodeError> {
         let insists = java.kafka_version().as_deref().is_some_and(is_before_3_8);
         self.gates
             .iter()
             .zip(self.listeners)
             .try_fold(true, |is_open, (gate, kafka)| {
-                let log_dir = self.folder.join("data");
+                let (log_dir, adaptations) = (self.folder.join("data"), Arc::clone(&self.adaptations));
                 let seen = Mutex::new(metadata_size(&log_dir));
                 let before_answer = move || {
                     let (mut seen, size) = (lock(&seen), metadata_size(&log_dir));
-                    if *seen != size && lower_min_isr(&log_dir, kafka, insists).is_some() {
+                    if *seen != size && lower_min_isr(&log_dir, kafka, insists, &adaptations).is_some() {
                         *seen = size;
                     }
                 };
-                Ok(is_open && gate.open(kafka, before_answer)?)
+                Ok(is_open && gate.open(kafka, wish.users.clone(), before_answer)?)
             })
+    }
+
+    /// Work that waits until the broker shows all that the controller has acknowledged, and then returns what kbo has changed.
+    ///
+    /// The broker applies changes in their order. So it has all once it shows a further one, which makes no difference to any client.
+    pub(super) fn settling(&self, patience: Duration) -> impl FnOnce() -> Result<Adaptations, NodeError> + use<> {
+        const MARK: &str = "max.connection.creation.rate";
+        let (mut broker, adaptations) = (Plain::at(self.listeners[0]), Arc::clone(&self.adaptations));
+        // Each mark makes the log longer, so none is like the last.
+        let value =
+            (u64::from(i32::MAX.cast_unsigned()) - metadata_size(&self.folder.join("data")) % (1 << 30)).to_string();
+        move || {
+            let failed = |why: String| {
+                let text = format!("the branch does not catch up with its last changes: {why}");
+                NodeError::new(NodeErrorKind::State, text)
+            };
+            broker
+                .set_for_brokers(MARK, &value)
+                .map_err(|error| failed(error.why))?;
+            let begun = Instant::now();
+            while broker.broker_settings("").map_err(|error| failed(error.why))?.get(MARK) != Some(&value) {
+                if begun.elapsed() > patience {
+                    return Err(failed(format!("{} s have passed", patience.as_secs())));
+                }
+                std::thread::sleep(PAUSE);
+            }
+            Ok(lock(&adaptations).clone())
+        }
     }
 
     pub(super) fn is_lost(&self) -> bool {
@@ -142,6 +177,8 @@ impl Server {
             gates: [Gate::new(port, None)].into(),
             served: Served::default(),
             warnings: vec![],
+            asked: Properties::new(),
+            adaptations: Arc::default(),
             folder: PathBuf::new(),
             listeners: [address; 2],
             jvm: None,
@@ -193,6 +230,22 @@ pub(super) fn prove(backup: &Unpacked, kafka: SocketAddr) -> Result<Served, Stri
     ask(ServingRequest::Dismiss).map(|_| served)
 }
 
+/// Refuses settings that Kafka does not have. It starts all the same, and lists them without a value.
+pub(super) fn knows(kafka: SocketAddr, asked: &Properties) -> Result<(), NodeError> {
+    if asked.is_empty() {
+        return Ok(());
+    }
+    let known = Plain::at(kafka).broker_settings("1");
+    let known = known.map_err(|error| NodeError::new(NodeErrorKind::State, error.why))?;
+    asked
+        .keys()
+        .find(|key| known.get(*key).is_none_or(String::is_empty))
+        .map_or(Ok(()), |key| {
+            let error = NodeError::new(NodeErrorKind::Refused, format!("this Kafka has no setting {key}"));
+            Err(error.hint("check the spelling; --set takes the settings of a broker, and not those of a topic"))
+        })
+}
+
 fn metadata_size(log_dir: &Path) -> u64 {
     let files = fs::read_dir(log_dir.join("__cluster_metadata-0"))
         .into_iter()
@@ -205,12 +258,12 @@ fn metadata_size(log_dir: &Path) -> u64 {
 /// A new topic may have replicas on the fenced brokers, which never get in sync. If it asks for two in sync, it would refuse `acks=all`
 /// for ever, and in an old Kafka that `insists`, also with one replica. This lowers its setting before the client learns that the topic
 /// exists. `None` if Kafka did not answer.
-fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool) -> Option<()> {
+fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool, adaptations: &Mutex<Adaptations>) -> Option<()> {
     let Ok(Some(image)) = metadata::read_in(log_dir) else {
         return Some(());
     };
     let mut broker = Plain::at(kafka);
-    for topic in image.topics.values() {
+    for (id, topic) in &image.topics {
         let asked = image.setup(&topic.name).min_isr.or(image.setup("").min_isr);
         if asked > Some(1)
             && topic
@@ -218,6 +271,12 @@ fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool) -> Option<()>
                 .values()
                 .any(|partition| insists || partition.replicas.len() > 1)
         {
+            lock(adaptations).settings.push(Overruled {
+                topic: *id,
+                key: MIN_ISR.to_owned(),
+                made: "1".to_owned(),
+                asked: image.setup(&topic.name).min_isr.map(|own| own.to_string()),
+            });
             broker.set(&topic.name, MIN_ISR, "1").ok()?;
             // The controller has answered, and the broker follows within milliseconds.
             let mut looks = (0..200).inspect(|_| std::thread::sleep(PAUSE));

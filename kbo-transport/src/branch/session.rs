@@ -16,21 +16,23 @@ use kbo_core::manifest::{CAPTURE_FORMAT, Manifest};
 use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use serde_json::{Value, json};
 
+use super::allowed::{self, OF_COORDINATORS};
 use super::daemon::Daemon;
 use super::forwarder::{Route, await_lifeline};
 use super::gate::Gate;
 use super::jvm::Java;
 use super::ports::{Offer, Shortage};
 use super::registry::{Branch, Scratch, Unpacked};
-use super::server::prove;
+use super::server::{knows, prove};
 use super::settings::{self, Settings};
 use super::spares::Spares;
 use super::{
-    BranchInfo, Demand, Entrance, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, ROOT, TemplateInfo, Wish, applications,
-    cannot, lock,
+    Adaptations, BranchInfo, Demand, Entrance, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, Purpose, ROOT, TemplateInfo,
+    Wish, applications, cannot, lock,
 };
 use crate::carriers::unique_tag;
 use crate::drill::line::{Holder, SILENCE, failed};
+use crate::drill::setup::Properties;
 use crate::drill::{holder, setup};
 
 /// What one line holds. Dropping it gives that up.
@@ -44,6 +46,8 @@ pub(super) struct Session<'a> {
     is_maker: bool,
     backup: Option<Arc<Unpacked>>,
     branch: Option<String>,
+    /// The settings that the user has asked for in its image.
+    exported: Properties,
     /// For the lifeline of the forwarder that this line is starting.
     awaited: Option<Arc<TcpListener>>,
 }
@@ -118,14 +122,22 @@ impl Holder for Session<'_> {
                     .and_modify(|(_, reserved)| *reserved = bytes);
                 Value::Null
             }
-            Order::Seal(parts) => json!(self.seal(&parts.0, parts.1)?),
+            Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2)?),
             Order::Demand(entrance) => json!(self.demand(&entrance).map_err(cannot("open a port"))?),
             Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
             Order::Start(wish, entrance) => json!(self.start(wish, &entrance)?),
             Order::Detach => json!(self.detach()?),
+            Order::Settle => json!(self.settle()?),
             Order::Release => json!(self.release()),
-            Order::Export { lets_expire } => json!(self.export(lets_expire)?),
-            Order::Prove => json!(prove(self.backup()?, (Ipv4Addr::LOCALHOST, IMAGE_PORT).into())),
+            Order::Export { lets_expire, settings } => json!(self.export(lets_expire, settings)?),
+            Order::Prove => {
+                let kafka = (Ipv4Addr::LOCALHOST, IMAGE_PORT).into();
+                let served = prove(self.backup()?, kafka);
+                if served.is_ok() {
+                    knows(kafka, &self.exported)?;
+                }
+                json!(served)
+            }
         })
     }
 }
@@ -141,6 +153,7 @@ impl<'a> Session<'a> {
             is_maker: false,
             backup: None,
             branch: None,
+            exported: Properties::new(),
             awaited: None,
         }
     }
@@ -176,20 +189,24 @@ impl<'a> Session<'a> {
         false
     }
 
-    fn seal(&mut self, manifest: &Manifest, blueprint: Blueprint) -> Result<(), NodeError> {
+    fn seal(&mut self, manifest: &Manifest, blueprint: Blueprint, purpose: Purpose) -> Result<(), NodeError> {
         let (folder, mut template) = self.draft.take().ok_or_else(|| failed("no template is being made"))?;
         let Blueprint {
             mut metadata,
             unfinished,
-            expectation,
+            mut expectation,
             mut warnings,
             ..
         } = blueprint;
         for (partition, keys) in &unfinished {
             template.delete_keys(partition, keys, &metadata)?;
         }
-        for (topic, _) in settings::OF_COORDINATORS {
+        for (topic, _) in OF_COORDINATORS {
             template.merge(topic, &mut metadata)?;
+        }
+        warnings.extend(applications::isolate(&mut template, &mut expectation, purpose)?);
+        if purpose.is_image {
+            template.drop_deleted()?;
         }
         // The configuration has keys and passwords, so it goes as soon as it is read.
         let nodes = Scratch(folder.0.join("nodes"));
@@ -198,7 +215,9 @@ impl<'a> Session<'a> {
         let config = broker.map(|node| setup::configuration(&nodes.0, manifest, node, &mut warnings));
         let own = setup::own_properties(&config.unwrap_or_default());
         let mut properties = setup::portable(&own);
-        properties.retain(|key, value| settings::is_of_kafka(key) && settings::is_plain(value));
+        properties.retain(|key, value| allowed::is_of_kafka(key) && allowed::is_plain(value));
+        let captured = manifest.source.iter().flat_map(|source| source.settings.clone());
+        properties.extend(captured.filter(|(key, value)| allowed::objection(key, value).is_none()));
         let (then, now) = (
             broker.and_then(|node| node.kafka_version.as_ref()),
             self.host.java().ok().and_then(Java::kafka_version),
@@ -206,11 +225,11 @@ impl<'a> Session<'a> {
         if let Some((then, now)) = then.zip(now.as_ref()).filter(|(then, now)| then != now) {
             warnings.push(format!("the backup is of Kafka {then}, and the image has {now}"));
         }
-        warnings.extend(applications::warnings(&template));
         let mut settings = Settings {
             properties,
             metadata,
             warnings,
+            adaptations: Adaptations::default(),
             has_authorizer: own.get("authorizer.class.name").is_some_and(|class| !class.is_empty()),
             deletion_delay: None,
         };
@@ -266,7 +285,9 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn start(&mut self, wish: Wish, entrance: &Entrance) -> Result<Option<BranchInfo>, NodeError> {
+    fn start(&mut self, mut wish: Wish, entrance: &Entrance) -> Result<Option<BranchInfo>, NodeError> {
+        // Through a forwarded port, all clients are the engine.
+        wish.users.take_if(|_| !entrance.forwarded.is_empty());
         let (host, backup) = (self.host, self.backup()?);
         // A spare with retention would lose records while it waits.
         let has_spares = !wish.is_last && !wish.lets_expire && wish.port.is_none() && wish.alias.is_none();
@@ -283,9 +304,9 @@ impl<'a> Session<'a> {
         let spare = std::iter::from_fn(next_spare)
             .filter_map(|spare| spare.join().ok()?)
             .find(|server| !server.is_lost())
-            .filter(|server| server.gates[0].address().starts_with(&hostname));
+            .filter(|server| server.gates[0].address().starts_with(&hostname) && server.asked == wish.settings);
         let server = match spare.map_or_else(|| host.start(backup, &wish, entrance), |spare| Ok(Some(spare)))? {
-            Some(server) if server.open(host.java()?)? => server,
+            Some(server) if server.open(host.java()?, &wish)? => server,
             _ => return Ok(None),
         };
 
@@ -328,10 +349,18 @@ impl<'a> Session<'a> {
 
         let mut registry = lock(&self.host.registry);
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
-        server.open(self.host.java()?)?;
+        server.open(self.host.java()?, &wish)?;
         let old = std::mem::replace(&mut branch.server, server);
         let _ = std::thread::Builder::new().spawn(move || drop(old));
         Ok(branch.info())
+    }
+
+    fn settle(&self) -> Result<Adaptations, NodeError> {
+        let registry = lock(&self.host.registry);
+        let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
+        let settling = branch.map(|branch| branch.server.settling(branch.wish.patience));
+        drop(registry);
+        settling.ok_or_else(removed)?()
     }
 
     fn detach(&mut self) -> Result<BranchInfo, NodeError> {
@@ -354,15 +383,26 @@ impl<'a> Session<'a> {
         ran
     }
 
-    fn export(&self, lets_expire: bool) -> Result<(Vec<String>, Vec<String>), NodeError> {
+    fn export(
+        &mut self,
+        lets_expire: bool,
+        asked: Properties,
+    ) -> Result<(Vec<String>, String, Vec<String>), NodeError> {
+        self.exported = asked;
         let (backup, version) = (self.backup()?, self.host.java().ok().and_then(Java::kafka_version));
-        let mut settings = backup.settings.fitted(version.as_deref(), lets_expire);
-        let variables = settings.variables(&backup.cluster_id)?;
+        let mut settings = backup
+            .settings
+            .fitted(version.as_deref(), lets_expire)
+            .with(&self.exported);
+        let mut variables = settings.variables(&backup.cluster_id)?;
         // Testcontainers format the log dir with a cluster id of their own.
         backup
             .template
             .link(Path::new(&format!("{ROOT}{IMAGE_DATA}")), &settings.metadata, None)?;
-        Ok((variables, settings.warnings))
+        let advertised = format!("{}ADVERTISED_LISTENERS", settings::prefix()?);
+        // The base image may have an address of its own.
+        variables.push(format!("{advertised}="));
+        Ok((variables, advertised, settings.warnings))
     }
 }
 

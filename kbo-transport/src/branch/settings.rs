@@ -9,13 +9,10 @@ use kbo_core::ids::ClusterId;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::text::some_of;
 
-use super::{IMAGE_DATA, IMAGE_PORT};
-use crate::drill::setup::{NEVER, NO_EXPIRY, NO_QUOTAS, Properties, is_left_out};
-
-/// What one node needs, whatever the cluster had.
-const ONE_NODE: &str = "node.id=1 process.roles=broker,controller controller.listener.names=CONTROLLER default.replication.factor=1 \
-    min.insync.replicas=1 offsets.topic.replication.factor=1 transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1 \
-    share.coordinator.state.topic.replication.factor=1 share.coordinator.state.topic.min.isr=1 group.initial.rebalance.delay.ms=0";
+use super::allowed::{OF_COORDINATORS, ONE_NODE, is_of_kafka};
+use super::{Adaptations, IMAGE_DATA, IMAGE_PORT, Overruled};
+use crate::drill::is_left_out;
+use crate::drill::setup::{NEVER, NO_EXPIRY, NO_QUOTAS, Properties};
 
 /// Few threads and small buffers, because many branches share a JVM. A branch never starts again, so it need not stop in order. Without
 /// the controller's empty records, its metadata log grows only when something changes.
@@ -24,13 +21,6 @@ const SMALL: &str = "num.network.threads=1 num.io.threads=2 background.threads=2
     log.cleaner.dedupe.buffer.size=2097152 offsets.load.buffer.size=262144 transaction.state.log.load.buffer.size=262144 \
     share.coordinator.load.buffer.size=262144 metric.reporters= auto.include.jmx.reporter=false controller.quorum.append.linger.ms=0 \
     controlled.shutdown.enable=false metadata.max.idle.interval.ms=0 internal.metadata.max.batch.size.in.bytes=2097152";
-
-/// The topics of Kafka's coordinators, each with the setting for its number of partitions. One node starts sooner with a single one.
-pub(super) const OF_COORDINATORS: [(&str, &str); 3] = [
-    (kbo_core::topics::COMMITS, "offsets.topic.num.partitions"),
-    ("__transaction_state", "transaction.state.log.num.partitions"),
-    ("__share_group_state", "share.coordinator.state.topic.num.partitions"),
-];
 
 /// The start scripts that take Kafka's settings from variables, each with the prefix of those.
 const SCRIPTS: [(&str, &str); 3] = [
@@ -50,6 +40,7 @@ pub(super) struct Settings {
     pub(super) properties: Properties,
     pub(super) metadata: OneNode,
     pub(super) warnings: Vec<String>,
+    pub(super) adaptations: Adaptations,
     /// Whether the cluster had one, of whatever class.
     pub(super) has_authorizer: bool,
     /// After what time kbo has to remove the files of a deleted topic, if Kafka never will.
@@ -64,6 +55,9 @@ impl Settings {
             .metadata
             .retain_defaults(|key| is_of_kafka(key) && !is_left_out(key));
         fitted.set(ONE_NODE);
+        fitted.set("group.initial.rebalance.delay.ms=0");
+        let originals = self.metadata.topics().filter_map(|topic| self.metadata.original(topic));
+        fitted.adaptations.replication = originals.collect();
         for (topic, key) in OF_COORDINATORS {
             fitted.set(&format!("{key}={}", self.metadata.partitions_of(topic).max(1)));
         }
@@ -80,6 +74,7 @@ impl Settings {
             );
             for key in ["retention.ms", "retention.bytes"].into_iter().filter(|_| !lets_expire) {
                 fitted.set(&format!("log.{key}=-1"));
+                fitted.adaptations.defaults.push(key.to_owned());
                 fitted.overrule(
                     key,
                     "-1",
@@ -123,11 +118,18 @@ impl Settings {
         self
     }
 
-    /// Completes them for an image that is built on the host's, and returns its variables.
+    /// Adds what the user has asked for, which wins.
+    pub(super) fn with(mut self, asked: &Properties) -> Self {
+        asked.iter().for_each(|(key, value)| self.put(key, value));
+        self
+    }
+
+    /// Completes them for an image that is built on the host's, and returns its variables. It cannot know its advertised address.
     pub(super) fn variables(&mut self, cluster: &ClusterId) -> Result<Vec<String>, NodeError> {
         let prefix = prefix()?;
+        self.metadata.forget_users();
         self.set(&format!(
-            "log.dirs={IMAGE_DATA} controller.quorum.voters=1@localhost:9093 advertised.listeners=PLAINTEXT://localhost:{IMAGE_PORT} \
+            "log.dirs={IMAGE_DATA} controller.quorum.voters=1@localhost:9093 \
              listeners=PLAINTEXT://:{IMAGE_PORT},CONTROLLER://localhost:9093 \
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
         ));
@@ -148,18 +150,35 @@ impl Settings {
     /// Sets words of the form `KEY=VALUE`, also against what the metadata have for all brokers.
     fn set(&mut self, pairs: &str) {
         for (key, value) in pairs.split_whitespace().filter_map(|pair| pair.split_once('=')) {
-            self.properties.insert(key.to_owned(), value.to_owned());
-            self.metadata.retain_defaults(|other| other != key);
+            self.put(key, value);
         }
+    }
+
+    fn put(&mut self, key: &str, value: &str) {
+        self.properties.insert(key.to_owned(), value.to_owned());
+        self.metadata.retain_defaults(|other| other != key);
     }
 
     /// Changes a setting of the topics that have one of their own, and warns of it.
     fn overrule(&mut self, key: &str, value: &str, why: &str) {
         let changed = self.metadata.configs.iter_mut().filter_map(|(name, config)| {
-            value.clone_into(config.get_mut(key).filter(|own| *own != value)?);
-            Some(name.clone())
+            let own = config.get_mut(key).filter(|own| *own != value)?;
+            Some((name.clone(), std::mem::replace(own, value.to_owned())))
         });
-        let names = Vec::from_iter(changed.filter(|name| !kbo_core::topics::is_internal(name)));
+        let (changed, mut names) = (Vec::from_iter(changed), vec![]);
+        for (name, asked) in changed
+            .into_iter()
+            .filter(|(name, _)| !kbo_core::topics::is_internal(name))
+        {
+            let overruled = self.metadata.original(&name).map(|(topic, _)| Overruled {
+                topic,
+                key: key.to_owned(),
+                made: value.to_owned(),
+                asked: Some(asked),
+            });
+            self.adaptations.settings.extend(overruled);
+            names.push(name);
+        }
         if !names.is_empty() {
             self.warnings
                 .push(format!("{key} of {} is set to {value}: {why}", some_of(&names)));
@@ -184,30 +203,6 @@ pub(super) fn prefix() -> Result<&'static str, NodeError> {
         )
         .hint("name another one with --image, such as apache/kafka of the same version")
     })
-}
-
-/// Whether a broker's property is a setting of Kafka. The properties of a container also come from variables such as `KAFKA_OPTS`, which
-/// an image must not inherit: they name files that it lacks, and may have secrets.
-pub(super) fn is_of_kafka(key: &str) -> bool {
-    const FAMILIES: &str = "auto. compression. connections. delete. fetch. group. log. max. message. num. offset. offsets. producer. \
-        queued. replica. request. share. socket. transaction. transactional. unstable.";
-    FAMILIES.split_whitespace().any(|family| key.starts_with(family))
-        && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '.')
-}
-
-/// Whether a value is plain: start scripts copy it into a file as it is, and the name of a class would load a plugin.
-pub(super) fn is_plain(value: &str) -> bool {
-    let is_plugin = |word: &str| {
-        word.contains('.')
-            && word.parse::<f64>().is_err()
-            && word.starts_with(char::is_alphabetic)
-            && !word.starts_with("org.apache.kafka.")
-    };
-    !value.is_empty()
-        && value
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || " ,._-+:".contains(c))
-        && !value.split([',', ' ']).any(is_plugin)
 }
 
 pub(super) fn is_before_3_8(version: &str) -> bool {

@@ -41,6 +41,14 @@ pub use holder::serve;
 pub use line::Line;
 pub use sandbox::{LABEL, Sandbox};
 
+/// Parts of the keys that a rehearsal leaves out: addresses, paths, secrets, and plugins, which are not in a backup and talk to others.
+const LEFT_OUT: &str = "listener ssl sasl security password delegation.token super.users class reporters config.providers \
+    remote. rsm. rlmm. confluent. quorum.voters quorum.bootstrap quorum.auto.join log.dir max.connection broker.id zookeeper";
+
+pub(crate) fn is_left_out(key: &str) -> bool {
+    LEFT_OUT.split_whitespace().any(|part| key.contains(part))
+}
+
 /// Where the holder's volume is mounted, in all containers.
 const ROOT: &str = "/drill";
 /// The host name of all containers.

@@ -15,6 +15,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::REDACTED;
 use serde_json::Value;
 
+use super::is_left_out;
 use super::{HOST, ROOT, Subject, home, loopback, unpacked};
 use crate::engine_api::extent;
 use crate::kafka::{EngineFiles, NodeKafkaConfig, Process, Surroundings};
@@ -22,10 +23,6 @@ use crate::kafka::{EngineFiles, NodeKafkaConfig, Process, Surroundings};
 pub(crate) type Properties = BTreeMap<String, String>;
 /// The listeners of the members of a dynamic quorum, by `node.id`.
 type Voters = BTreeMap<i32, Vec<Endpoint>>;
-
-/// Parts of the keys that a rehearsal leaves out: addresses, paths, secrets, and plugins, which are not in a backup and talk to others.
-const LEFT_OUT: &str = "listener ssl sasl security password delegation.token super.users class reporters config.providers \
-    remote. rsm. rlmm. confluent. quorum.voters quorum.bootstrap quorum.auto.join log.dir max.connection broker.id zookeeper";
 
 /// A month in milliseconds would not fit into those of Kafka's settings that are an `int`.
 pub(crate) const NEVER: &str = "2000000000";
@@ -258,10 +255,6 @@ pub(crate) fn portable(own: &Properties) -> Properties {
     let mut properties = own.clone();
     properties.retain(|key, value| !is_left_out(key) && !value.contains(REDACTED) && !value.contains("${"));
     properties
-}
-
-pub(crate) fn is_left_out(key: &str) -> bool {
-    LEFT_OUT.split_whitespace().any(|part| key.contains(part))
 }
 
 /// The paths in a node's container, each with its source.

@@ -9,7 +9,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState, QuorumSt
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::PartitionName;
 
-use super::admin::{Broker, Fetch, Fetched, own_group, partition_of, serve};
+use super::admin::{BROKER, Broker, Fetch, Fetched, TOPIC, own_group, partition_of, serve};
 use super::client::{Attempt, ClientError};
 
 /// How long a connection is used for new requests. Each has at least that long for its answer.
@@ -82,9 +82,23 @@ impl Plain {
 
     /// Changes one setting of a topic.
     pub(crate) fn set(&mut self, topic: &str, key: &str, value: &str) -> Result<(), Unanswered> {
-        let change = [(topic, [(key.to_owned(), Some(value.to_owned()))].into())];
+        self.change(TOPIC, topic, key, value)
+    }
+
+    /// Changes one setting of all brokers.
+    pub(crate) fn set_for_brokers(&mut self, key: &str, value: &str) -> Result<(), Unanswered> {
+        self.change(BROKER, "", key, value)
+    }
+
+    /// All settings of the broker with this id, or without one those that were changed for all brokers.
+    pub(crate) fn broker_settings(&mut self, id: &str) -> Result<BTreeMap<String, String>, Unanswered> {
+        self.ask(|broker| broker.settings(BROKER, id, true))
+    }
+
+    fn change(&mut self, kind: i8, name: &str, key: &str, value: &str) -> Result<(), Unanswered> {
+        let change = [(name, [(key.to_owned(), Some(value.to_owned()))].into())];
         self.ask(|broker| {
-            let results = broker.alter(change, false)?;
+            let results = broker.alter_of(kind, change, false)?;
             results
                 .iter()
                 .try_for_each(|(code, message, _)| broker.check("IncrementalAlterConfigs", *code, message))

@@ -1,11 +1,13 @@
 //! A backup as a container image, for people and jobs without kbo.
 
+use std::collections::BTreeMap;
+
 use kbo_core::ids::BackupId;
 use kbo_core::served::Served;
-use kbo_transport::branch::{ImageWish, Network};
+use kbo_transport::branch::{ImageWish, Network, Purpose};
 use serde::Serialize;
 
-use super::{Origin, failed};
+use super::{Origin, check_settings, failed};
 use crate::drill::{DrillEvent, Watcher};
 use crate::{Cluster, Error};
 
@@ -19,6 +21,10 @@ pub struct Imaging {
     pub image: Option<String>,
     /// Whether its Kafka deletes and compacts records as their topics say. By default nothing expires.
     pub let_expire: bool,
+    /// Settings of the broker, such as `auto.create.topics.enable`. They win over those of the source.
+    pub settings: BTreeMap<String, String>,
+    /// Whether the configuration topic of Kafka Connect keeps its records. They have passwords, and a worker would run the connectors.
+    pub connect_configs: bool,
 }
 
 impl Imaging {
@@ -28,6 +34,8 @@ impl Imaging {
             tag: tag.into(),
             image: None,
             let_expire: false,
+            settings: BTreeMap::new(),
+            connect_configs: false,
         }
     }
 }
@@ -70,10 +78,17 @@ impl Origin<'_> {
             return Err(Error::usage(format!("{tag:?} is no name for an image"))
                 .hint("use lower case, such as shop-kafka or shop-kafka:4.1.1"));
         }
+        check_settings(&how.settings)?;
         let site = self.site().await?;
         let hosts = &site.hosts;
         hosts.check_tag(tag).await.map_err(failed)?;
-        let claim = self.claim(&site, how.image.as_deref(), &Network::Closed, watch).await?;
+        let purpose = Purpose {
+            is_image: true,
+            has_connect_configs: how.connect_configs,
+        };
+        let claim = self
+            .claim(&site, how.image.as_deref(), (&Network::Closed, purpose), watch)
+            .await?;
         // It may be the name of the image that was pulled just now.
         hosts.check_tag(tag).await.map_err(failed)?;
         watch(DrillEvent::Step {
@@ -84,17 +99,13 @@ impl Origin<'_> {
             base: &claim.image,
             tag,
             lets_expire: how.let_expire,
+            settings: &how.settings,
             patience: site.patience,
         };
         let made = hosts.image(claim.host, &wish, &site.cancel).await;
         let (served, mut warnings) = made.map_err(failed)?;
         warnings.extend(claim.warnings);
-        let held = if matches!(self, Self::File(seed) if seed.is_capture()) {
-            "the file's records"
-        } else {
-            "the backup's records and the password hashes of its users"
-        };
-        warnings.push(format!("the image holds {held}: whoever gets it can read them"));
+        warnings.push("the image holds real records: whoever gets it can read them".to_owned());
         warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         Ok(Image {
             id: claim.id,

@@ -12,14 +12,15 @@
 //! into a container image.
 
 mod addresses;
+mod admission;
 mod image;
 mod list;
 mod live;
 mod template;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kbo_core::config::{Access, Config, clear_tcp};
@@ -27,7 +28,8 @@ use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
 pub use kbo_transport::branch::{Alias, BranchInfo, BranchList, BranchState, TemplateInfo};
-use kbo_transport::branch::{Host, Network, Owner, Wish};
+use kbo_transport::branch::{Host, Network, Owner, Purpose, Wish, objection};
+use tokio::sync::Mutex;
 
 use crate::drill::{DrillEvent, Watcher, local_engine};
 use crate::error::{OrUsage, unless_interrupted};
@@ -62,6 +64,12 @@ pub struct Branching {
     pub idle: Duration,
     /// Whether Kafka deletes and compacts records as their topics say. By default nothing expires.
     pub let_expire: bool,
+    /// Settings of the broker, such as `auto.create.topics.enable`. They win over those of the source.
+    pub settings: BTreeMap<String, String>,
+    /// Whether the configuration topic of Kafka Connect keeps its records. They have passwords, and a worker would run the connectors.
+    pub connect_configs: bool,
+    /// Whether every user of this machine may connect, even if only its owner may read the source.
+    pub all_users: bool,
 }
 
 impl Default for Branching {
@@ -75,6 +83,9 @@ impl Default for Branching {
             keep: false,
             idle: Duration::from_secs(3600),
             let_expire: false,
+            settings: BTreeMap::new(),
+            connect_configs: false,
+            all_users: false,
         }
     }
 }
@@ -83,8 +94,8 @@ impl Default for Branching {
 #[must_use = "a branch is removed when it is dropped"]
 pub struct Branch {
     info: BranchInfo,
-    /// The mutex only lets threads share the value.
     host: Mutex<Host>,
+    has_connect_configs: bool,
 }
 
 impl Branch {
@@ -103,16 +114,46 @@ impl Branch {
     /// # Errors
     /// Fails if no further Kafka can be started. The branch then stays as it was.
     pub async fn reset(&mut self) -> Result<(), Error> {
-        let host = self.host.get_mut().unwrap_or_else(PoisonError::into_inner);
-        host.reset(&self.info.name).await.map(drop).map_err(failed)
+        self.host
+            .get_mut()
+            .reset(&self.info.name)
+            .await
+            .map(drop)
+            .map_err(failed)
     }
 
-    /// Captures all that it has now into a new file. For options, run a [`Capture`] of its address.
+    /// What is known of it now, such as whom it has [turned away](BranchInfo::turned_away); `None` if somebody has removed it.
+    ///
+    /// # Errors
+    /// Fails if its container does not answer.
+    pub async fn look(&self) -> Result<Option<BranchInfo>, Error> {
+        self.host.lock().await.info(&self.info.name).await.map_err(failed)
+    }
+
+    /// Captures all that it has now into a new file.
     ///
     /// # Errors
     /// As for [`Capture::run`].
     pub async fn save(&self, file: impl Into<PathBuf>) -> Result<Captured, Error> {
-        Capture::of([self.address()]).run(file, |_| {}).await
+        self.save_with(Capture::of([self.address()]), file, |_| {}).await
+    }
+
+    /// The same with options. Unlike a plain capture of its address, the file has the replication factors and settings that were asked
+    /// for, and not those that the branch has made of them to suit one node.
+    ///
+    /// # Errors
+    /// As for [`Capture::run`].
+    pub async fn save_with(
+        &self,
+        mut capture: Capture,
+        file: impl Into<PathBuf>,
+        watch: impl Fn(DrillEvent<'_>) + Send + 'static,
+    ) -> Result<Captured, Error> {
+        let settling = async { self.host.lock().await.settle().await };
+        capture.adaptations = Some(unless_interrupted(&capture.cancel, settling).await?.map_err(failed)?);
+        capture.bootstrap = vec![self.address().to_owned()];
+        capture.connect_configs |= self.has_connect_configs;
+        capture.run(file, watch).await
     }
 
     /// Leaves the branch running, until it has been [idle](Branching::idle) for long enough or somebody removes it.
@@ -137,7 +178,7 @@ impl Branch {
     }
 
     fn into_host(self) -> Host {
-        self.host.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.host.into_inner()
     }
 }
 
@@ -166,12 +207,19 @@ impl Cluster {
 
 impl Origin<'_> {
     pub(crate) async fn branch(self, how: &Branching, watch: Watcher<'_>) -> Result<Branch, Error> {
+        check_settings(&how.settings)?;
         let site = self.site().await?;
         let (network, addressed) = how.addresses(site.hosts.machine())?;
         if let Some(alias) = &addressed.alias {
             site.hosts.check_alias(alias).await.map_err(failed)?;
         }
-        let mut claim = self.claim(&site, how.image.as_deref(), &network, watch).await?;
+        let purpose = Purpose {
+            is_image: false,
+            has_connect_configs: how.connect_configs,
+        };
+        let mut claim = self
+            .claim(&site, how.image.as_deref(), (&network, purpose), watch)
+            .await?;
         if network == Network::Published {
             let nameless = "without --hostname, Kafka sends the clients on other machines to their own 127.0.0.1";
             claim
@@ -187,7 +235,10 @@ impl Origin<'_> {
                 bytes: 0,
             });
         }
+        let is_shared = how.all_users || how.publish || how.network.is_some();
         let wish = Wish {
+            settings: how.settings.clone(),
+            users: self.users().filter(|_| !is_shared),
             prefix: claim.name,
             idle: how.idle,
             keep: how.keep,
@@ -204,8 +255,21 @@ impl Origin<'_> {
         Ok(Branch {
             info,
             host: Mutex::new(claim.host),
+            has_connect_configs: how.connect_configs,
         })
     }
+}
+
+fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), Error> {
+    let mut objections = settings
+        .iter()
+        .filter_map(|(key, value)| Some((key, objection(key, value)?)));
+    objections.next().map_or(Ok(()), |(key, why)| {
+        Err(Error::usage(format!(
+            "--set {} is refused: {why}",
+            kbo_core::text::one_line(key)
+        )))
+    })
 }
 
 /// The engine at `DOCKER_HOST=tcp://`, or else that of this machine. A cluster's backups have its keys, so they cross the network only if

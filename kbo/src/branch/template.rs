@@ -10,11 +10,11 @@ use kbo_core::manifest::ArchiveRecord;
 use kbo_core::orchestrator::note;
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::topics::StagedPartition;
-use kbo_transport::branch::{Host, Hosts, Network, Owner};
+use kbo_transport::branch::{Host, Hosts, Network, Owner, Purpose};
 
 use super::{Home, LIVE, engine, failed};
 use crate::drill::preflight::{image, refuse_tiered};
-use crate::drill::{DrillEvent, Watcher, stage_request, unpacked_size};
+use crate::drill::{DrillEvent, Watcher, stage_request};
 use crate::error::unless_interrupted;
 use crate::program::Program;
 use crate::seed::Seed;
@@ -99,12 +99,14 @@ impl Origin<'_> {
         self,
         site: &Site,
         other_image: Option<&str>,
-        network: &Network,
+        (network, purpose): (&Network, Purpose),
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
         match self {
-            Self::Backup(cluster, backup) => Box::pin(cluster.claim(site, backup, other_image, network, watch)).await,
-            Self::File(seed) => Box::pin(Source::File(seed).claim(site, other_image, network, watch)).await,
+            Self::Backup(cluster, backup) => {
+                Box::pin(cluster.claim(site, backup, other_image, (network, purpose), watch)).await
+            }
+            Self::File(seed) => Box::pin(Source::File(seed).claim(site, other_image, (network, purpose), watch)).await,
         }
     }
 }
@@ -115,7 +117,7 @@ impl Cluster {
         site: &Site,
         backup: &str,
         other_image: Option<&str>,
-        network: &Network,
+        (network, purpose): (&Network, Purpose),
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
         let hosts = &site.hosts;
@@ -136,7 +138,7 @@ impl Cluster {
             }
             let live = Box::pin(self.back_up_live()).await?;
             let claim = Source::Store(&live.cluster, &live.id)
-                .claim(site, other_image, network, watch)
+                .claim(site, other_image, (network, purpose), watch)
                 .await;
             live.discard().await;
             return Ok(Claim {
@@ -148,7 +150,7 @@ impl Cluster {
             .unless_interrupted(self.find(backup, Wanted::Datasets(&[Dataset::Data])))
             .await??;
         let mut claim = Source::Store(self, &backup.id)
-            .claim(site, other_image, network, watch)
+            .claim(site, other_image, (network, purpose), watch)
             .await?;
         claim.warnings.extend(backup.lines().into_iter().skip(1));
         claim.name = backup.name.map_or(claim.name, |name| name.to_string());
@@ -161,7 +163,7 @@ impl Source<'_> {
         self,
         site: &Site,
         other_image: Option<&str>,
-        network: &Network,
+        (network, purpose): (&Network, Purpose),
         watch: Watcher<'_>,
     ) -> Result<Claim, Error> {
         let Site { hosts, cancel, .. } = site;
@@ -182,11 +184,11 @@ impl Source<'_> {
             .open(&site.owner, &pulled, network, program, cancel)
             .await
             .map_err(failed)?;
-        let is_new = !unless_interrupted(cancel, host.claim(&manifest))
+        let is_new = !unless_interrupted(cancel, host.claim(&manifest, purpose))
             .await?
             .map_err(failed)?;
         if is_new {
-            let unpacking = Box::pin(self.unpack_template(&mut host, cancel, *network != Network::Closed, watch));
+            let unpacking = Box::pin(self.unpack_template(&mut host, cancel, purpose, watch));
             unless_interrupted(cancel, unpacking).await??;
         }
         let companions = manifest.companions.iter().filter(|_| is_new);
@@ -208,7 +210,7 @@ impl Source<'_> {
         self,
         host: &mut Host,
         cancel: &Cancel,
-        is_for_branches: bool,
+        purpose: Purpose,
         watch: Watcher<'_>,
     ) -> Result<(), Error> {
         // As long as it is open, no rotation removes it.
@@ -237,12 +239,15 @@ impl Source<'_> {
             Self::Store(_, id) => (bytes, format!("unpacking {id}")),
             // Its index may understate its partitions, but the host takes no more of an archive than the manifest says.
             Self::File(seed) => (
-                archives.iter().copied().map(unpacked_size).fold(0, u64::saturating_add),
+                archives
+                    .iter()
+                    .map(|archive| archive.unpacked_size())
+                    .fold(0, u64::saturating_add),
                 format!("unpacking {seed}"),
             ),
         };
-        let copies = if is_for_branches { 1 } else { COPIES_FOR_AN_IMAGE };
-        host.check(needed.saturating_mul(copies), is_for_branches)
+        let copies = if purpose.is_image { COPIES_FOR_AN_IMAGE } else { 1 };
+        host.check(needed.saturating_mul(copies), !purpose.is_image)
             .await
             .map_err(failed)?;
         if !archives.is_empty() {
@@ -269,7 +274,7 @@ impl Source<'_> {
             }
             before = before.saturating_add(share);
         }
-        host.seal(manifest, blueprint).await.map_err(failed)
+        host.seal(manifest, blueprint, purpose).await.map_err(failed)
     }
 }
 

@@ -384,17 +384,10 @@ pub(crate) fn stage_request(archive: &ArchiveRecord, partitions: Vec<StagedParti
         sha256: archive.sha256,
         hashed: archive.hashed,
         dirs: archive.dirs.clone(),
-        raw_size: unpacked_size(archive),
+        raw_size: archive.unpacked_size(),
         partitions,
         changes: Default::default(),
     }
-}
-
-/// The most that an archive's tar can take, by its manifest. An entry has headers with two paths at most.
-pub(crate) fn unpacked_size(archive: &ArchiveRecord) -> u64 {
-    archive
-        .raw_size
-        .saturating_add(archive.entries.saturating_add(1).saturating_mul(10 << 10))
 }
 
 pub(crate) fn failed(error: NodeError) -> Error {

@@ -69,8 +69,8 @@ impl Target {
     pub async fn at(bootstrap: Vec<String>, properties: Option<PathBuf>, cancel: Cancel) -> Result<Self, Error> {
         Producer::check_built_in().map_err(of_kafka)?;
         blocking(move || {
-            let listeners =
-                entrances_at(&bootstrap, properties.as_deref()).map_err(|error| Error::usage(error.message))?;
+            let listeners = entrances_at(&bootstrap, properties.as_deref())
+                .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
             let entrances = Entrances {
                 cluster_id: None,
                 listeners: listeners.into_iter().map(Ok).collect(),

@@ -109,9 +109,14 @@ impl Replayer<'_> {
 
     fn create(&mut self, maps: &Maps) -> Result<Ready, Error> {
         let remote = &self.target.remote;
+        let least = if self.backup.manifest().means_single_replicas() {
+            1
+        } else {
+            2
+        };
         let replication = i16::try_from(self.topic.replication())
             .ok()
-            .filter(|count| *count > 0)
+            .filter(|count| *count >= least)
             .unwrap_or(-1);
         let mut new = NewTopic {
             name: self.to.to_owned(),

@@ -11,21 +11,25 @@
 //! ```
 
 mod capture;
+mod moment;
+mod reading;
 mod selection;
 mod settings;
 mod trust;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use jiff::Timestamp;
 use kbo_archive::store::capture::CaptureFile;
 use kbo_archive::store::{OpenBackup, verify_held};
-use kbo_archive::topics::{Opened, Watch, look};
+use kbo_archive::topics::{Opened, Watch, hidden_records, look};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::CAPTURE_FORMAT;
+use kbo_core::ports::topics::PartitionName;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress};
 
 use crate::backups::{Contents, VerifyMode, VerifyReport};
@@ -76,7 +80,7 @@ impl Seed {
             let folder = tempfile::tempdir().or_usage(|| "cannot create a temporary folder".to_owned())?;
             let path = folder.path().join("empty.tar");
             // With a fixed time it has the same bytes each time, and finds its template again.
-            CaptureFile::create(&path, false)?.write::<Error>(Timestamp::UNIX_EPOCH, |_| Ok(()))?;
+            CaptureFile::create(&path, false)?.write::<Error>(Timestamp::UNIX_EPOCH, BTreeMap::new(), |_| Ok(()))?;
             Ok(Self::of(OpenBackup::of_file(&path)?, None))
         })
         .await
@@ -203,6 +207,23 @@ impl Seed {
         .await
     }
 
+    /// The number of records that the file holds before the start of each partition, where no reader shows them. Captures of 0.5 can
+    /// have such records, and so can exports, which are never rewritten.
+    ///
+    /// # Errors
+    /// Fails if it is damaged.
+    pub async fn hidden_records(&self) -> Result<BTreeMap<PartitionName, u64>, Error> {
+        let (Contents { backup, picture, .. }, cancel) = (self.contents().await?, self.cancel.clone());
+        blocking(move || {
+            let watch = Watch {
+                progress: &|_, _| {},
+                cancel: &|| cancel.is_asked(),
+            };
+            Ok(hidden_records(&*backup, picture, &watch)?)
+        })
+        .await
+    }
+
     /// Writes the records of one of its topics to a running cluster. The offset maps are in `~/.local/state/kbo/replays` by default.
     ///
     /// # Errors
@@ -218,6 +239,10 @@ impl Seed {
             maps.ok_or_else(|| Error::usage("there is no folder for the offset map").hint("name one with --maps"))?;
         let Contents { backup, picture, .. } = self.contents().await?;
         replay.run(backup, picture, maps, target, watch).await
+    }
+
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
     }
 
     /// What the names of its branches begin with.

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use kbo_archive::store::capture::Spooled;
 use kbo_archive::topics::{Tally, records_of};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::text::one_line;
 use kbo_core::topics::{Committed, is_internal};
-use kbo_transport::branch::{is_key_of_connect, is_named_for_connect};
-use kbo_transport::kafka::remote::{Answer, ClusterReader, Edge, Settings};
+use kbo_transport::branch::is_record_of_connect;
+use kbo_transport::kafka::remote::{Answer, ClusterReader, Edge, Part, Settings};
 use regex_lite::Regex;
 
 use super::{Capture, settings};
@@ -20,223 +19,210 @@ use crate::{Error, Outcome};
 
 /// Bytes of each topic that are read to estimate its size. Only a principal with rights on the cluster could ask for it.
 const SAMPLE: i32 = 64 << 10;
-/// Time for the transactions to end that are open when a capture begins.
-const MARKERS: Duration = Duration::from_secs(3);
+/// How often the topics are listed at most. On some clusters they never stop changing.
+const LISTS: usize = 5;
 
-#[derive(Default)]
-pub(super) struct Selection {
+pub(super) struct Selection<'a> {
+    pub(super) capture: &'a Capture,
+    pub(super) cluster: &'a ClusterReader,
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: BTreeMap<String, Vec<Committed>>,
+    pub(super) broker_settings: Settings,
     /// An estimate.
     pub(super) bytes: u64,
+    /// The topics that were deleted during the capture.
+    pub(super) vanished: BTreeSet<String>,
     /// What each warning is about.
     warnings: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
 #[derive(Default)]
 pub(super) struct Topic {
+    pub(super) id: [u8; 16],
+    pub(super) replication: usize,
     pub(super) settings: Settings,
     pub(super) may_be_compacted: bool,
     pub(super) partitions: BTreeMap<i32, Range<i64>>,
 }
 
-impl Selection {
-    pub(super) fn of(capture: &Capture, cluster: &ClusterReader) -> Result<Self, Error> {
-        let mut selection = Self::default();
-        for name in matching(&capture.topics, cluster.topics.keys())? {
-            selection.add_topic(cluster, name)?;
+/// Lists the topics until that shows nothing new. A broker learns of a topic after its creation was acknowledged, and only once it has made
+/// the logs of the topics before it. It tells their offsets when it has.
+pub(super) fn await_topics(capture: &Capture, cluster: &mut ClusterReader) -> Result<(), Error> {
+    for _ in 0..LISTS {
+        let topics = matching(&capture.topics, cluster.topics.keys()).unwrap_or_default();
+        let names = topics.iter().flat_map(|topic| partitions_of(cluster, topic));
+        if let Err(error) = cluster.offsets(&Vec::from_iter(names), Edge::End as i64)
+            && cluster.take_vanished().is_none()
+        {
+            return Err(of_kafka(error));
         }
-        let names = selection.topics.keys().flat_map(|topic| {
-            (0..)
-                .take(cluster.topics[topic].1)
-                .map(|number| PartitionName::new(topic, number))
-        });
-        let names = Vec::from_iter(names);
-        selection.await_markers(cluster, &names).map_err(of_kafka)?;
-        // Before the ends, so that no group stands beyond one.
-        let groups = match cluster.groups(|topic| selection.topics.contains_key(topic)) {
-            Err(error) if error.kind == NodeErrorKind::Refused => {
-                selection.warn("all groups are left out", [error.message]);
-                Default::default()
-            }
-            groups => groups.map_err(of_kafka)?,
+        if !cluster.list().map_err(of_kafka)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn partitions_of<'a>(
+    cluster: &ClusterReader,
+    topic: &'a str,
+) -> impl Iterator<Item = PartitionName> + use<'a> {
+    (0..)
+        .take(cluster.topics[topic].partitions)
+        .map(move |number| PartitionName::new(topic, number))
+}
+
+impl<'a> Selection<'a> {
+    /// `vanished` has the topics that an earlier attempt has lost.
+    pub(super) fn of(
+        capture: &'a Capture,
+        cluster: &'a ClusterReader,
+        vanished: BTreeSet<String>,
+    ) -> Result<Self, Error> {
+        let mut selection = Self {
+            capture,
+            cluster,
+            topics: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            broker_settings: Settings::new(),
+            bytes: 0,
+            vanished,
+            warnings: BTreeMap::new(),
         };
-        selection.add_offsets(capture, cluster, names).map_err(of_kafka)?;
-        for name in Vec::from_iter(selection.topics.keys().cloned()) {
-            match selection.sample(cluster, &name) {
-                Err(error)
-                    if error.kind == NodeErrorKind::Refused
-                        && selection.topics.len() > 1
-                        && !capture.topics.contains(&name) =>
-                {
-                    selection.topics.remove(&name);
-                    selection
-                        .warnings
-                        .values_mut()
-                        .for_each(|names| _ = names.remove(&name));
-                    selection.warn("the principal lacks READ on these topics, which are left out", [name]);
-                }
-                sampled => sampled.map_err(of_kafka)?,
-            }
+        match cluster.broker_settings().map_err(of_kafka)? {
+            Ok(all) => selection.broker_settings = settings::of_brokers(all),
+            Err(why) => tracing::debug!("cannot read the settings of the brokers: {why}"),
         }
+        let untold = settings::OF_BROKERS.split_whitespace().map(str::to_owned);
+        let untold = Vec::from_iter(untold.filter(|key| !selection.broker_settings.contains_key(key)));
         selection.warn(
-            "the principal lacks DESCRIBE on these groups, which are left out",
-            groups.denied,
+            "the brokers do not tell these settings, as without DESCRIBE_CONFIGS on the cluster, so a branch has Kafka's defaults",
+            untold,
         );
-        selection.warn("share groups are left out", groups.share_groups);
-        let time = Timestamp::now().as_millisecond();
-        for (group, positions) in groups.offsets {
-            for (name, position) in positions {
-                let Some(topic) = selection.topics.get(&name.topic) else {
-                    continue;
-                };
-                let Some(offsets) = topic.partitions.get(&name.number) else {
-                    continue;
-                };
-                let mut offset = position.offset;
-                // Its consumers would find no such offset, and by default skip all records.
-                if capture.cuts() && offset < offsets.start {
-                    offset = offsets.start;
-                    selection.warn(
-                        "these groups stood before the first captured record, and continue with it",
-                        [group.clone()],
-                    );
-                }
-                let committed = Committed {
-                    topic: name.topic,
-                    partition: name.number,
-                    offset,
-                    epoch: -1,
-                    metadata: position.metadata,
-                    time,
-                };
-                selection.groups.entry(group.clone()).or_default().push(committed);
-            }
+        for name in &matching(&capture.topics, cluster.topics.keys().chain(&selection.vanished))? - &selection.vanished
+        {
+            let added = selection.add_topic(&name);
+            selection.unless_vanished(added)?;
+        }
+        selection.fix_moment()?;
+        for name in Vec::from_iter(selection.topics.keys().cloned()) {
+            selection.examine(&name)?;
         }
         Ok(selection)
     }
 
-    fn add_topic(&mut self, cluster: &ClusterReader, name: String) -> Result<(), Error> {
-        let (own, effective) = match cluster.settings(&name) {
+    /// Leaves a topic out if its deletion has caused an error, unless the user has named it. The result is `None` then.
+    pub(super) fn unless_vanished<T>(&mut self, result: Result<T, NodeError>) -> Result<Option<T>, Error> {
+        let error = match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) => error,
+        };
+        let vanished = self.cluster.take_vanished().filter(|name| !self.is_named(name));
+        let name = vanished.ok_or_else(|| of_kafka(error))?;
+        self.leave_out(&name);
+        self.vanished.insert(name);
+        Ok(None)
+    }
+
+    fn is_named(&self, topic: &str) -> bool {
+        self.capture.topics.iter().any(|name| name == topic)
+    }
+
+    fn leave_out(&mut self, topic: &str) {
+        self.topics.remove(topic);
+        self.warnings.values_mut().for_each(|names| _ = names.remove(topic));
+        self.groups.retain(|_, offsets| {
+            offsets.retain(|offset| offset.topic != topic);
+            !offsets.is_empty()
+        });
+    }
+
+    fn add_topic(&mut self, name: &str) -> Result<(), NodeError> {
+        let (mut own, mut effective) = match self.cluster.settings(name) {
             Err(error) if error.kind == NodeErrorKind::Refused => {
                 self.warn(
                     "the principal lacks DESCRIBE_CONFIGS on these topics, which get Kafka's default settings",
-                    [name.clone()],
+                    [name.to_owned()],
                 );
                 Default::default()
             }
-            settings => settings.map_err(of_kafka)?,
+            settings => settings?,
         };
-        let (settings, left_out) = settings::portable(own, &effective);
+        let (listed, adaptations) = (self.cluster.topics[name], self.capture.adaptations.as_ref());
+        if let Some(adaptations) = adaptations {
+            adaptations.undo(listed.id, &mut own, &mut effective);
+        }
+        let (settings, left_out) = settings::portable(own, &effective, self.broker_settings.is_empty());
         self.warn(
             "a branch cannot have these settings of topics, which are left out",
             left_out,
         );
-        let may_be_compacted = effective
-            .get("cleanup.policy")
-            .is_none_or(|policy| policy.contains("compact"));
-        self.topics.insert(
-            name,
-            Topic {
-                settings,
-                may_be_compacted,
-                ..Topic::default()
-            },
-        );
-        Ok(())
-    }
-
-    /// A commit returns before Kafka has written its markers, and without them a branch would abort the transaction.
-    fn await_markers(&mut self, cluster: &ClusterReader, names: &[PartitionName]) -> Result<(), NodeError> {
-        let (mut open, begun) = (cluster.offsets(names, Edge::End as i64)?, Instant::now());
-        while !open.is_empty() && begun.elapsed() < MARKERS {
-            std::thread::sleep(begun.elapsed() / 4);
-            let stable = cluster.stable_ends(&Vec::from_iter(open.keys().cloned()))?;
-            open.retain(|name, end| stable[name] < *end);
-        }
-        self.warn(
-            "these topics have open transactions, which a branch aborts",
-            open.into_keys().map(|name| name.topic),
-        );
-        Ok(())
-    }
-
-    fn add_offsets(
-        &mut self,
-        capture: &Capture,
-        cluster: &ClusterReader,
-        names: Vec<PartitionName>,
-    ) -> Result<(), NodeError> {
-        let (starts, ends) = (
-            cluster.offsets(&names, Edge::Start as i64)?,
-            cluster.offsets(&names, Edge::End as i64)?,
-        );
-        let recent = capture
-            .since
-            .map(|since| cluster.offsets(&names, since.as_millisecond().max(0)))
-            .transpose()?;
-        for name in names {
-            let (mut start, end) = (starts[&name], ends[&name]);
-            if !self.topics[&name.topic].may_be_compacted {
-                let by_time = recent
-                    .as_ref()
-                    .map(|recent| if recent[&name] < 0 { end } else { recent[&name] });
-                let by_number = capture.last.map(|last| end.saturating_sub_unsigned(last));
-                start = by_time.into_iter().chain(by_number).fold(start, i64::max);
-            } else if capture.cuts() {
-                self.warn(
-                    "these topics are taken whole, because they are or may be compacted",
-                    [name.topic.clone()],
-                );
-            }
-            self.topics
-                .entry(name.topic)
-                .or_default()
-                .partitions
-                .insert(name.number, start.min(end)..end);
-        }
-        Ok(())
-    }
-
-    /// Reads the beginning of a topic's longest partition, which also shows whether the principal may.
-    fn sample(&mut self, cluster: &ClusterReader, name: &str) -> Result<(), NodeError> {
-        let (partitions, length) = (&self.topics[name].partitions, |range: &Range<i64>| {
-            range.end.abs_diff(range.start)
-        });
-        let Some((number, offsets)) = partitions.iter().max_by_key(|(_, offsets)| length(offsets)) else {
-            return Ok(());
+        let topic = Topic {
+            id: listed.id,
+            replication: adaptations
+                .and_then(|it| it.replication(listed.id))
+                .unwrap_or(listed.replication),
+            settings,
+            may_be_compacted: (effective.get("cleanup.policy")).is_none_or(|policy| policy.contains("compact")),
+            partitions: BTreeMap::new(),
         };
-        let mut is_connects = is_named_for_connect(name);
-        if let Answer::Batches { bytes, .. } = cluster.fetch(
-            &PartitionName::new(name, *number),
-            (offsets.start, offsets.end),
-            SAMPLE,
-            true,
-        )? {
-            // The capture itself reports damage.
-            let mut tally = Tally::new(offsets.start..i64::MAX);
-            let _ = (
-                tally.fetched(&bytes),
-                records_of(&bytes, &mut |record| {
-                    is_connects |= record.key.is_some_and(is_key_of_connect)
-                }),
-            );
-            let covered = tally.next_offset().map_or(0, |next| next.abs_diff(offsets.start));
-            let all = partitions.values().map(length).fold(0, u64::saturating_add);
-            self.bytes = self
-                .bytes
-                .saturating_add(all.saturating_mul(bytes.len() as u64).checked_div(covered).unwrap_or(0));
-        }
-        if is_connects && partitions.len() == 1 {
-            self.warn(
-                "these topics look like the configuration of Kafka Connect, which can hold passwords",
-                [name.to_owned()],
-            );
-        }
+        self.topics.insert(name.to_owned(), topic);
         Ok(())
     }
 
-    fn warn(&mut self, text: &'static str, names: impl IntoIterator<Item = String>) {
+    /// Leaves a topic out if the principal may not read it, or if it has the configurations of Kafka Connect.
+    fn examine(&mut self, name: &str) -> Result<(), Error> {
+        let why = match self.sample(name) {
+            Err(error) if error.kind == NodeErrorKind::Refused && self.topics.len() > 1 && !self.is_named(name) => {
+                "the principal lacks READ on these topics, which are left out"
+            }
+            Ok(true) if self.capture.connect_configs => return Ok(()),
+            Ok(true) if self.is_named(name) => {
+                let text = format!("topic {name} has the configurations of Kafka Connect, with their passwords");
+                return Err(Error::new(Outcome::Refused, text).hint("add --connect-configs to capture it all the same"));
+            }
+            Ok(true) => {
+                "these topics have the configurations of Kafka Connect, with their passwords, and are left out unless you add --connect-configs"
+            }
+            sampled => return self.unless_vanished(sampled).map(drop),
+        };
+        self.leave_out(name);
+        self.warn(why, [name.to_owned()]);
+        Ok(())
+    }
+
+    /// Reads the beginning of a topic's longest partition, which also shows whether the principal may. Returns whether it is Connect's.
+    fn sample(&mut self, name: &str) -> Result<bool, NodeError> {
+        let (topic, length) = (&self.topics[name], |range: &Range<i64>| range.end.abs_diff(range.start));
+        let Some((number, offsets)) = topic.partitions.iter().max_by_key(|(_, offsets)| length(offsets)) else {
+            return Ok(false);
+        };
+        let (unread, mut offset) = (Spooled::default(), offsets.start);
+        let bytes = loop {
+            match self.cluster.fetch(Part {
+                name: &PartitionName::new(name, *number),
+                offset,
+                end: offsets.end,
+                bytes: SAMPLE,
+                compacted: topic.may_be_compacted.then_some(&unread),
+            })? {
+                Answer::Batches { bytes, .. } => break bytes,
+                Answer::Deleted(start) => offset = start,
+            }
+        };
+        // The capture itself reports damage.
+        let (mut tally, mut is_connects) = (Tally::new(offset..i64::MAX), false);
+        let _ = tally.fetched(&bytes);
+        let _ = records_of(&bytes, &mut |record| is_connects |= is_record_of_connect(record));
+        let covered = tally.next_offset().map_or(0, |next| next.abs_diff(offset));
+        let all = topic.partitions.values().map(length).fold(0, u64::saturating_add);
+        let estimate = all.saturating_mul(bytes.len() as u64).checked_div(covered).unwrap_or(0);
+        self.bytes = self.bytes.saturating_add(estimate);
+        // Connect insists on one partition, and takes any name.
+        Ok(is_connects && topic.partitions.len() == 1)
+    }
+
+    pub(super) fn warn(&mut self, text: &'static str, names: impl IntoIterator<Item = String>) {
         self.warnings.entry(text).or_default().extend(names);
     }
 

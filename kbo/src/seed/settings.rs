@@ -1,5 +1,6 @@
-//! The settings of a captured topic. Its source may have some that Apache's Kafka does not know, or does not start with.
+//! The settings of a capture's brokers and topics. Its source may have some that Apache's Kafka does not know, or does not start with.
 
+use kbo_transport::branch::objection;
 use kbo_transport::kafka::remote::Settings;
 
 /// Those of Kafka 4, without tiered storage and throttles.
@@ -19,12 +20,36 @@ const NOTICED: [(&str, &str); 6] = [
     ("retention.ms", "604800000"),
 ];
 
+/// Kafka 4 has lowered this default. A capture that has the brokers' settings need not give it to each topic.
+const AHEAD: (&str, &str) = ("message.timestamp.after.max.ms", "3600000");
+
+/// The settings of brokers that clients notice.
+pub(super) const OF_BROKERS: &str = "auto.create.topics.enable compression.type delete.topic.enable fetch.max.bytes \
+    group.max.session.timeout.ms group.max.size group.min.session.timeout.ms log.cleanup.policy log.message.timestamp.after.max.ms \
+    log.message.timestamp.before.max.ms log.message.timestamp.type message.max.bytes num.partitions offset.metadata.max.bytes \
+    socket.request.max.bytes transaction.max.timeout.ms";
+
+/// Picks those from all settings of a broker.
+pub(super) fn of_brokers(mut all: Settings) -> Settings {
+    // Before Kafka 3.6 there was one limit for both directions, and until 4.0 it counts unless these are set.
+    if let Some(both) = all.remove("log.message.timestamp.difference.max.ms") {
+        for side in ["after", "before"] {
+            let limit = all.entry(format!("log.message.timestamp.{side}.max.ms")).or_default();
+            if limit.is_empty() || *limit == i64::MAX.to_string() {
+                limit.clone_from(&both);
+            }
+        }
+    }
+    all.retain(|key, value| OF_BROKERS.split_whitespace().any(|known| known == key) && objection(key, value).is_none());
+    all
+}
+
 /// Kafka 4 takes no smaller segments.
 const SMALLEST_SEGMENT: i32 = 1 << 20;
 
 /// The settings for the file, and the keys of those that are left out.
-pub(super) fn portable(mut own: Settings, effective: &Settings) -> (Settings, Vec<String>) {
-    for (key, usual) in NOTICED {
+pub(super) fn portable(mut own: Settings, effective: &Settings, lacks_brokers: bool) -> (Settings, Vec<String>) {
+    for (key, usual) in NOTICED.into_iter().chain(lacks_brokers.then_some(AHEAD)) {
         own.extend(
             effective
                 .get(key)
@@ -51,7 +76,13 @@ fn a_topic_keeps_its_brokers_compaction_and_loses_what_one_node_cannot_have() {
         )
     };
     let own = of("segment.ms=5 segment.bytes=100 remote.storage.enable=true");
-    let (kept, left_out) = portable(own, &of("cleanup.policy=compact retention.bytes=-1 flush.ms=1"));
+    let (kept, left_out) = portable(own, &of("cleanup.policy=compact retention.bytes=-1 flush.ms=1"), false);
     assert_eq!(kept, of("cleanup.policy=compact segment.ms=5"));
     assert_eq!(left_out, ["remote.storage.enable", "segment.bytes"]);
+    assert_eq!(
+        of_brokers(of(
+            "num.partitions=6 log.dirs=/a compression.type= log.message.timestamp.difference.max.ms=5"
+        )),
+        of("num.partitions=6 log.message.timestamp.after.max.ms=5 log.message.timestamp.before.max.ms=5")
+    );
 }

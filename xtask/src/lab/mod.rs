@@ -60,7 +60,7 @@ pub(crate) use sandbox::{enter, is_inside, on_the_host, require as possible, she
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::{Single, hosts_of_branches};
-pub(crate) use stack::{applications, stack_programs};
+pub(crate) use stack::{applications, stack_programs, tiered_storage};
 pub(crate) use vm::sent_to_vms;
 
 /// Domain of the host names of all nodes.

@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use super::shell::Cmd;
 use super::{image, paths};
 
-/// Copies a jar from Maven into a folder.
+/// Copies a jar from Maven into a folder. The version may end in `:jar:CLASSIFIER`.
 fn fetch(group: &str, name: &str, version: &str, to: &Path) -> Result<()> {
     let (_lock, cache) = (paths::lock()?, paths::cache_dir()?.join("stack"));
-    let jar = cache.join(format!("{name}-{version}.jar"));
+    let jar = cache.join(format!("{name}-{}.jar", version.replace(":jar:", "-")));
     if !jar.exists() {
         Cmd::new("mvn")
             .args(["--quiet", "--batch-mode", "dependency:copy"])
@@ -20,6 +20,16 @@ fn fetch(group: &str, name: &str, version: &str, to: &Path) -> Result<()> {
             .run()?;
     }
     Cmd::new("cp").arg(jar).arg(to).run()
+}
+
+/// Copies the jar with Kafka's own plugin for tests of tiered storage to this file.
+pub(crate) fn tiered_storage(version: &str, to: &Path) -> Result<()> {
+    fetch(
+        "org.apache.kafka",
+        "kafka-storage",
+        &format!("{version}:jar:test-fixtures"),
+        to,
+    )
 }
 
 /// Creates the folder with the applications and what they need beside Kafka's jars. Returns their class path on this machine.

@@ -66,6 +66,23 @@ pub fn verify_archive(
 /// Entries of a file list, read one by one.
 pub type Entries<'a> = dyn Iterator<Item = Result<FileRecord, Error>> + Send + 'a;
 
+/// The entries, as long as they have no more bytes than the manifest records.
+pub(crate) fn declared<'a>(
+    archive: &ArchiveRecord,
+    entries: &'a mut Entries<'a>,
+) -> impl Iterator<Item = Result<FileRecord, Error>> + Send + use<'a> {
+    let mut left = archive.raw_size;
+    entries.map(move |entry| {
+        let entry = entry?;
+        left = left.checked_sub(Item::of(&entry).size()).ok_or_else(oversized)?;
+        Ok(entry)
+    })
+}
+
+pub(crate) fn oversized() -> Error {
+    Error::Damaged("the archive unpacks to more than its manifest says".to_owned())
+}
+
 /// Like [`verify_archive`], and passes the files to `handler`.
 pub(crate) fn verify_archive_with(
     handler: Option<&mut dyn Handler>,
@@ -77,7 +94,17 @@ pub(crate) fn verify_archive_with(
     cancel: &dyn Fn() -> bool,
 ) -> Result<Vec<Finding>, Error> {
     let source = Input::new(source, archive.sha256_of_bytes());
-    let fill = |filler| decompress(source, Damage::ReadOn, &filler, progress, cancel);
+    let fill = |filler| {
+        decompress(
+            source,
+            archive.unpacked_size(),
+            Damage::ReadOn,
+            &filler,
+            progress,
+            cancel,
+        )
+    };
+    let entries = &mut declared(archive, entries);
     let (checked, (size, sha256)) = piped(fill, |drain| {
         let mut forget = Forget;
         let mut checker = Checker::new(
@@ -116,7 +143,7 @@ pub(crate) fn verify_alone(
     source: &mut dyn Read,
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
-    unpack(archive.sha256_of_bytes(), &mut Forget, source, &|_| {}, cancel)
+    unpack(archive, &mut Forget, source, &|_| {}, cancel)
 }
 
 /// Reads an archive to its end and passes its entries to `handler`. The archive is verified by its own hash, which covers
@@ -124,16 +151,24 @@ pub(crate) fn verify_alone(
 ///
 /// # Errors
 /// Fails if the source or the handler fails, with [`Error::Interrupted`] after `cancel`, and with [`Error::Damaged`] if
-/// the archive does not match `wanted`.
+/// the archive does not match its record.
 pub(crate) fn unpack(
-    wanted: Option<Sha256>,
+    archive: &ArchiveRecord,
     handler: &mut dyn Handler,
     source: &mut dyn Read,
     progress: &dyn Fn(u64),
     cancel: &dyn Fn() -> bool,
 ) -> Result<(), Error> {
+    let wanted = archive.sha256_of_bytes();
     unpack_by(wanted, handler, |filler| {
-        decompress(Input::new(source, wanted), Damage::Ends, &filler, progress, cancel)
+        decompress(
+            Input::new(source, wanted),
+            archive.unpacked_size(),
+            Damage::Ends,
+            &filler,
+            progress,
+            cancel,
+        )
     })
 }
 
@@ -150,7 +185,17 @@ pub(crate) fn unpack_received(
     let mut first = (&mut *source).take(MAGIC.len() as u64);
     first.read_to_end(&mut head).map_err(Error::unread)?;
     if head != MAGIC {
-        return unpack(wanted, handler, &mut head.as_slice().chain(source), progress, cancel);
+        let mut whole = head.as_slice().chain(source);
+        return unpack_by(wanted, handler, |filler| {
+            decompress(
+                Input::new(&mut whole, wanted),
+                u64::MAX,
+                Damage::Ends,
+                &filler,
+                progress,
+                cancel,
+            )
+        });
     }
     // The store has verified a selection by the manifest, and ends it with a hash of its own.
     let (wanted, hashed) = match request.changes.delivery {
@@ -271,9 +316,10 @@ fn piped<T: Send, F>(
     }
 }
 
-/// Decompresses the source into the pipe.
+/// Decompresses the source into the pipe. It is damaged if it has more than `most` bytes.
 fn decompress(
     hashing: Input<'_>,
+    most: u64,
     damage: Damage,
     filler: &Filler,
     progress: &dyn Fn(u64),
@@ -303,6 +349,9 @@ fn decompress(
                     more = false;
                 }
             }
+        }
+        if done > most {
+            return Err(oversized());
         }
         if let Some(source) = decoder.get_mut().get_mut().failed.take() {
             return Err(Error::unread(source));

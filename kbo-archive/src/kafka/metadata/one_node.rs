@@ -21,6 +21,8 @@ const FEATURES: &str = "metadata.version kraft.version transaction.version group
     share.version streams.version";
 /// The level of `metadata.version` from which partitions name their log dirs: 3.7-IV2.
 const WITH_DIRECTORIES: i16 = 17;
+/// The kind of `UserScramCredentialRecord`.
+const USER: u8 = 11;
 /// Records in a batch of the snapshot, which must stay below 8 MiB.
 const AT_ONCE: usize = 100;
 
@@ -34,6 +36,8 @@ pub struct OneNode {
     pub has_acls: bool,
     /// The id of each topic, and a leader epoch for each partition that is above all in its log.
     pub(crate) topics: BTreeMap<String, (Uuid, BTreeMap<i32, i32>)>,
+    /// The replication factor that each topic had.
+    replication: BTreeMap<String, usize>,
     pub(crate) time: i64,
     features: BTreeMap<String, i16>,
     carried: Vec<Carried>,
@@ -57,6 +61,11 @@ impl OneNode {
             (topic.name.clone(), (*id, epochs.collect()))
         });
         let topics: BTreeMap<_, _> = topics.collect();
+        let replication = image.topics.values().map(|topic| {
+            let counts = topic.partitions.values().map(|partition| partition.replicas.len());
+            (topic.name.clone(), counts.max().unwrap_or(1))
+        });
+        let replication = replication.collect();
         image.configs.retain(|name, _| topics.contains_key(name));
         // With eligible leaders, Kafka insists on the cluster's `min.insync.replicas`.
         image
@@ -74,6 +83,7 @@ impl OneNode {
             has_acls: !image.acls.is_empty(),
             configs: image.configs,
             topics,
+            replication,
             time: image.time,
             features: image.features,
             carried: image.verbatim.into_records(),
@@ -117,6 +127,22 @@ impl OneNode {
         self.topics.get(topic).map_or(0, |(_, epochs)| epochs.len())
     }
 
+    /// The id of a topic, and the replication factor that it had.
+    pub fn original(&self, topic: &str) -> Option<(Uuid, usize)> {
+        Some((self.topics.get(topic)?.0, *self.replication.get(topic)?))
+    }
+
+    /// The names of all topics.
+    pub fn topics(&self) -> impl Iterator<Item = &String> {
+        self.topics.keys()
+    }
+
+    /// Leaves out the SCRAM users, whose keys let others guess their passwords.
+    pub fn forget_users(&mut self) {
+        // The kind of a record follows the version of its frame.
+        self.carried.retain(|(_, value)| value.get(1) != Some(&USER));
+    }
+
     /// Keeps only some of the settings that were made for all brokers while the cluster ran. They win over the node's properties.
     pub fn retain_defaults(&mut self, keeps: impl Fn(&str) -> bool) {
         self.carried.retain(|(key, _)| key.as_deref().is_none_or(&keeps));
@@ -124,6 +150,15 @@ impl OneNode {
 
     /// The name and the content of the snapshot, for a log dir with this id.
     pub(crate) fn snapshot(&self, directory: Option<Uuid>) -> (String, Vec<u8>) {
+        self.snapshot_of(&self.records(directory, &BTreeMap::new()))
+    }
+
+    /// The same for a capture, which no Kafka reads. Its partitions keep their number of replicas.
+    pub(crate) fn snapshot_with_replicas(&self) -> (String, Vec<u8>) {
+        self.snapshot_of(&self.records(None, &self.replication))
+    }
+
+    fn snapshot_of(&self, records: &[Vec<u8>]) -> (String, Vec<u8>) {
         let control = |offset, kind: u8, value: &[u8]| {
             batch(
                 offset,
@@ -135,7 +170,7 @@ impl OneNode {
         };
         let (header, footer) = ([&[0, 0][..], &self.time.to_be_bytes(), &[0]].concat(), [0; 3]);
         let (mut bytes, mut offset) = (control(0, 3, &header), 1);
-        for values in self.records(directory).chunks(AT_ONCE) {
+        for values in records.chunks(AT_ONCE) {
             let pairs = Vec::from_iter(values.iter().map(|value| [None, Some(value.as_slice())]));
             bytes.extend(batch(offset, self.epoch, 0, self.time, &pairs));
             offset += (pairs.len() as u64).cast_signed();
@@ -144,7 +179,7 @@ impl OneNode {
         (format!("{:020}-{:010}.checkpoint", self.end, self.epoch), bytes)
     }
 
-    fn records(&self, directory: Option<Uuid>) -> Vec<Vec<u8>> {
+    fn records(&self, directory: Option<Uuid>, replication: &BTreeMap<String, usize>) -> Vec<Vec<u8>> {
         // A compact list begins with its length plus one.
         let (none, only_node) = ([1], [&[2][..], &NODE].concat());
         let directory = directory.filter(|_| self.features.get(VERSION) >= Some(&WITH_DIRECTORIES));
@@ -180,9 +215,12 @@ impl OneNode {
         }
         for (name, (id, epochs)) in &self.topics {
             add(2, 0, &[&text(name), id]);
+            let count = replication.get(name).copied().unwrap_or(1);
+            let mut assigned = unsigned(count as u64 + 1);
+            assigned.extend((1_i32..).take(count).flat_map(i32::to_be_bytes));
             for (number, epoch) in epochs {
                 // Replicas, those in sync, those being removed and added; the leader, its epoch, and that of the partition.
-                let replicas = [&only_node[..], &only_node, &none, &none].concat();
+                let replicas = [&assigned[..], &only_node, &none, &none].concat();
                 let leader = [-1, *epoch, *epoch].map(i32::to_be_bytes).concat();
                 add(
                     3,
@@ -262,6 +300,9 @@ mod tests {
         );
         assert!(read.brokers.keys().eq(&[2, 3]) && read.brokers.values().all(|broker| broker.fenced));
         assert!(read.next_producer_id >= 2000);
+        assert_eq!(node.original("orders"), Some(([9; 16], 3)));
+        node.forget_users();
+        assert!(!String::from_utf8_lossy(&node.snapshot(None).1).contains("salt"));
     }
 
     #[test]

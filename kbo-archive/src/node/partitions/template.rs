@@ -24,7 +24,7 @@ use kbo_core::ports::topics::PartitionName;
 use super::exchange::CHECKPOINTS;
 use super::fit::Adjustment;
 use super::unpack::pick;
-use super::{TOPIC_ID, is_segment, open, segments};
+use super::{TOPIC_ID, is_segment, open, segments, tail};
 use crate::error::{At, Error};
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::encoding::batch;
@@ -113,6 +113,29 @@ impl Template {
             .flat_map(|(offset, key)| batch(offset, *epoch, 0, metadata.time, &[[Some(key), None]]));
         write(&dir.join(segment(end)), Vec::from_iter(batches))?;
         self.index(name, start, false)
+    }
+
+    /// Removes the bytes of deleted records, which Kafka keeps until their whole segment goes.
+    pub fn drop_deleted(&mut self) -> Result<(), Error> {
+        let starts = Vec::from_iter(
+            self.partitions
+                .iter()
+                .map(|(name, one)| (name.clone(), one.offsets.start)),
+        );
+        starts.iter().try_for_each(|(name, start)| self.begin_at(name, *start))
+    }
+
+    /// Removes all records of a partition. It keeps its end.
+    pub fn empty(&mut self, name: &PartitionName) -> Result<(), Error> {
+        let end = self.partitions.get(name).map(|replica| replica.offsets.end);
+        end.map_or(Ok(()), |end| self.begin_at(name, end))
+    }
+
+    fn begin_at(&mut self, name: &PartitionName, start: i64) -> Result<(), Error> {
+        if tail::cut_head(&self.dir(name), start)? {
+            self.index(name, start, false)?;
+        }
+        Ok(())
     }
 
     /// Builds the other files of a partition from its segments.

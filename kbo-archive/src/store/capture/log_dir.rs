@@ -1,5 +1,6 @@
-//! The log dir of a capture. Its segments have the fetched batches, byte for byte, and no indexes: a template builds those, and ends the
-//! open transactions, as it does after a crash. The groups' offsets are records in a single partition of `__consumer_offsets`, and the
+//! The log dir of a capture. Its segments have the fetched batches, byte for byte, except that the first one loses what lies before the
+//! start. There are no indexes: a template builds those, and ends the open transactions, as it does after a crash. The
+//! groups' offsets are records in a single partition of `__consumer_offsets`, and the
 //! topics with their settings are a snapshot of the metadata.
 
 use std::collections::BTreeMap;
@@ -11,19 +12,19 @@ use jiff::Timestamp;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::{COMMITS, Committed, Metadata, Picture};
 
+use super::fetched::{batches, no_batch};
 use crate::disk::hash;
 use crate::error::Error;
 use crate::kafka::checkpoint::Offsets;
 use crate::kafka::encoding::batch;
 use crate::kafka::metadata::{Broker, Image, OneNode, Partition, Topic, Uuid};
-use crate::kafka::segment::{HEADER, Header};
+use crate::kafka::segment::{Keep, Verifier};
+use crate::kafka::trim::part_of;
 use crate::node::writer::memory::Entries;
 
 /// A tar has a file's size before its content, so a segment is in memory until it is complete.
 const SEGMENT: usize = 16 << 20;
-/// The shortest message of any format, in bytes.
-const SHORTEST: usize = 26;
-/// So many brokers are registered, so that tests can create topics with the usual replication factor.
+/// At least so many brokers are registered, so that tests can create topics with the usual replication factor.
 const BROKERS: i32 = 3;
 
 /// Takes the topics one after the other.
@@ -33,7 +34,9 @@ pub struct LogDir<'a, 'b> {
     image: Image,
     /// The id of the current topic.
     topic: Uuid,
+    replicas: Vec<i32>,
     starts: Offsets,
+    ends: Offsets,
     segment: Vec<u8>,
 }
 
@@ -46,6 +49,10 @@ pub struct PartitionLog<'d, 'a, 'b> {
     base: i64,
     /// The offset after the last batch, if there was one.
     after: Option<i64>,
+    /// Whether a segment of it is in the file.
+    is_written: bool,
+    /// Whether a batch beyond the end has shown that none is left before it.
+    is_complete: bool,
 }
 
 /// An id that follows from a text. Kafka takes none that begins with a dash.
@@ -71,13 +78,19 @@ impl<'a, 'b> LogDir<'a, 'b> {
             cluster,
             image,
             topic: Uuid::default(),
+            replicas: vec![],
             starts: Offsets::default(),
+            ends: Offsets::default(),
             segment: vec![],
         }
     }
 
     /// Begins a topic. An id of zeros is what clusters have that give their topics none.
-    pub fn topic(&mut self, name: &str, id: Uuid, settings: BTreeMap<String, String>) {
+    pub fn topic(&mut self, name: &str, id: Uuid, replication: usize, settings: BTreeMap<String, String>) {
+        self.replicas = (1..).take(replication.max(1)).collect();
+        self.image
+            .brokers
+            .extend(self.replicas.iter().map(|id| (*id, Broker::default())));
         self.topic = if id == Uuid::default() { derived_id(name) } else { id };
         self.image.topics.insert(
             self.topic,
@@ -95,7 +108,7 @@ impl<'a, 'b> LogDir<'a, 'b> {
         topic.partitions.insert(
             number,
             Partition {
-                replicas: vec![1],
+                replicas: self.replicas.clone(),
                 isr: vec![1],
                 leader: 1,
                 ..Partition::default()
@@ -109,6 +122,8 @@ impl<'a, 'b> LogDir<'a, 'b> {
             base: offsets.start,
             offsets,
             after: None,
+            is_written: false,
+            is_complete: false,
         })
     }
 
@@ -126,6 +141,7 @@ impl<'a, 'b> LogDir<'a, 'b> {
         self.topic(
             COMMITS,
             Uuid::default(),
+            1,
             [("cleanup.policy".to_owned(), "compact".to_owned())].into(),
         );
         let mut log = self.partition(0, 0..(all().count() as u64).cast_signed())?;
@@ -154,12 +170,14 @@ impl<'a, 'b> LogDir<'a, 'b> {
     pub(super) fn finish(self) -> Result<Metadata, Error> {
         const LOG: &str = "__cluster_metadata-0";
         let (metadata, end) = (self.image.metadata(), self.image.end + 1);
-        let (name, snapshot) = OneNode::of(self.image, &Picture::default()).snapshot(None);
+        let (name, snapshot) = OneNode::of(self.image, &Picture::default()).snapshot_with_replicas();
         self.entries.folder(LOG)?;
         self.entries.file(&format!("{LOG}/{name}"), &snapshot)?;
         self.entries.file(&format!("{LOG}/{end:020}.log"), &[])?;
         self.entries
             .file("log-start-offset-checkpoint", self.starts.text().as_bytes())?;
+        self.entries
+            .file("replication-offset-checkpoint", self.ends.text().as_bytes())?;
         let properties = format!("version=1\nnode.id=1\ncluster.id={}\n", id_text(self.cluster));
         self.entries
             .file("meta.properties", properties.as_bytes())
@@ -170,54 +188,57 @@ impl<'a, 'b> LogDir<'a, 'b> {
 impl PartitionLog<'_, '_, '_> {
     /// The offset to fetch next; `None` at the end.
     pub fn wanted(&self) -> Option<i64> {
-        Some(self.offsets.start.max(self.after.unwrap_or(0))).filter(|next| *next < self.offsets.end)
+        Some(self.offsets.start.max(self.after.unwrap_or(0)))
+            .filter(|next| *next < self.offsets.end && !self.is_complete)
     }
 
-    /// Lets the partition begin later, because the source has deleted what lies before. It would have a hole otherwise.
-    pub fn begin_at(&mut self, start: i64) {
+    /// Lets the partition begin later, because the source has deleted what lies before. It would have a hole otherwise. Returns
+    /// `false` if the file has such records already.
+    #[must_use]
+    pub fn begin_at(&mut self, start: i64) -> bool {
         self.offsets.start = start.clamp(self.offsets.start, self.offsets.end);
-    }
-
-    /// Lets the partition end later.
-    pub fn end_at(&mut self, end: i64) {
-        self.offsets.end = self.offsets.end.max(end);
+        (self.base, self.after) = (self.offsets.start, None);
+        self.dir.segment.clear();
+        !self.is_written
     }
 
     /// Takes the answer to a fetch, whose last batch may be cut off.
-    pub fn append(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
-        while let Some(next) = self.wanted().filter(|_| bytes.len() >= SHORTEST) {
-            let (mut head, known) = ([0; HEADER], bytes.len().min(HEADER));
-            head[..known].copy_from_slice(&bytes[..known]);
-            let header = Header::parse(&head);
-            let Some((batch, rest)) = bytes.split_at_checked(header.total as usize) else {
+    pub fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        for batch in batches(bytes) {
+            let Some(next) = self.wanted() else { break };
+            let batch = batch.ok_or_else(|| no_batch(&self.name, next))?;
+            if batch.last < next {
+                continue;
+            }
+            if batch.first.is_some_and(|first| first >= self.offsets.end) {
+                self.is_complete = true;
                 break;
-            };
-            bytes = rest;
-            let (first, last) = match header.magic {
-                // These name only their last offset.
-                0 | 1 if batch.len() >= SHORTEST => (next, header.base_offset),
-                _ if header.is_plausible() => {
-                    self.dir.image.next_producer_id = self.dir.image.next_producer_id.max(header.producer);
-                    (header.base_offset, header.last_offset)
-                }
-                _ => {
-                    return Err(Error::Damaged(format!(
-                        "{} has no record batch at offset {next}",
-                        self.name
-                    )));
-                }
-            };
-            if last >= next {
-                self.add(batch, first, last)?;
+            }
+            self.dir.image.next_producer_id = self.dir.image.next_producer_id.max(batch.producer());
+            if self.after.is_none() && batch.first.is_none_or(|first| first < next) {
+                self.add(&self.trimmed(batch.bytes)?, next, batch.last)?;
+            } else {
+                self.add(batch.bytes, batch.first.unwrap_or(next), batch.last)?;
             }
         }
         Ok(())
     }
 
+    fn trimmed(&self, batch: &[u8]) -> Result<Vec<u8>, Error> {
+        let mut part = None;
+        Verifier::default().keeping(Keep::All).feed_each(batch, &mut |batch| {
+            part = Some(part_of(&batch, self.offsets.start..i64::MAX));
+        });
+        part.ok_or_else(|| no_batch(&self.name, self.offsets.start))?
+            .map_err(|error| {
+                Error::Damaged(format!(
+                    "the cluster has served damaged records of {}: {error}",
+                    self.name
+                ))
+            })
+    }
+
     fn add(&mut self, batch: &[u8], first: i64, last: i64) -> Result<(), Error> {
-        if self.after.is_none() {
-            self.base = self.base.min(first);
-        }
         // Kafka's indexes count 31 bits from the base offset, and the markers of open transactions are still to come.
         let is_full = self.after.is_some() && self.dir.segment.len() + batch.len() > SEGMENT;
         if (is_full || last - self.base > 1 << 30) && first > self.base {
@@ -233,18 +254,21 @@ impl PartitionLog<'_, '_, '_> {
             .entries
             .file(&format!("{}/{:020}.log", self.name, self.base), &self.dir.segment)?;
         self.dir.segment.clear();
-        self.base = base;
+        (self.base, self.is_written) = (base, true);
         Ok(())
     }
 
     pub fn finish(mut self) -> Result<(), Error> {
-        let (reached, Range { start, end }) = (self.after.unwrap_or(self.base), self.offsets.clone());
+        let Range { start, end } = self.offsets.clone();
+        // Trimming may have left nothing of the only batch.
+        let reached = self.after.filter(|_| !self.dir.segment.is_empty()).unwrap_or(self.base);
         self.roll(end)?;
         if reached < end {
             // An empty segment keeps the end offset of a log that ends in a gap.
             self.roll(end)?;
         }
         self.dir.starts.set(&self.name.topic, self.name.number, Some(start));
+        self.dir.ends.set(&self.name.topic, self.name.number, Some(end));
         let id = format!("version: 0\ntopic_id: {}", id_text(self.dir.topic));
         self.dir
             .entries

@@ -4,8 +4,13 @@
 //! first in the file, and is known last. So the archive begins at a fixed place, and the manifest is filled up with line feeds. Until it is
 //! written, the file begins with zeros, and no reader takes it for a backup.
 
+mod fetched;
 mod log_dir;
+mod spool;
+#[cfg(test)]
+mod tests;
 
+use std::collections::BTreeMap;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +18,9 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kbo_core::ids::{BackupId, InvalidId};
 use kbo_core::inventory::{Dataset, Role};
-use kbo_core::manifest::{ArchiveRecord, BackupKind, CAPTURE_FORMAT, Consistency, Manifest, NodeRecord};
+use kbo_core::manifest::{
+    ArchiveRecord, BackupKind, CAPTURE_FORMAT, CapturedSource, Consistency, Manifest, NodeRecord,
+};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{MANIFEST, SUMS, checksums};
 
@@ -26,6 +33,7 @@ use crate::error::Error;
 use crate::format::tar::{BLOCK, Item, ItemKind, padding};
 use crate::node::writer::memory;
 pub use log_dir::{LogDir, PartitionLog};
+pub use spool::{Spool, Spooled};
 
 /// Where the archive begins.
 const HEAD: usize = 8 << 10;
@@ -35,6 +43,8 @@ pub struct CaptureFile {
     unfinished: Unfinished,
     path: PathBuf,
     force: bool,
+    /// Whether the source is a branch.
+    pub is_of_branch: bool,
 }
 
 impl CaptureFile {
@@ -55,20 +65,32 @@ impl CaptureFile {
             unfinished,
             path: path.to_owned(),
             force,
+            is_of_branch: false,
         })
     }
 
-    /// Writes what `fill` puts into the log dir, and gives the file its name. Returns its manifest and its size.
+    /// A spool on the same disk.
+    pub fn spool(&self) -> Result<Spool, Error> {
+        Spool::new(self.unfinished.temp.with_file_name("."))
+    }
+
+    /// Writes what `fill` puts into the log dir, and gives the file its name. `settings` are those of the source's brokers. Returns its
+    /// manifest and its size.
     pub fn write<E: From<Error> + From<StoreError>>(
         self,
         begun: Timestamp,
+        settings: BTreeMap<String, String>,
         fill: impl FnOnce(&mut LogDir<'_, '_>) -> Result<(), E>,
     ) -> Result<(Manifest, u64), E> {
-        let (Unfinished { file, temp }, path) = (&self.unfinished, &self.path);
+        let (Unfinished { file, temp, .. }, path) = (&self.unfinished, &self.path);
         let (mut file, cluster) = (file, log_dir::derived_id(&format!("{begun}")));
         file.seek(SeekFrom::Start(HEAD as u64)).map_err(failed("write", path))?;
         let mut manifest =
             manifest(begun, &log_dir::id_text(cluster)).map_err(|error| format(path, error.to_string()))?;
+        manifest.source = Some(CapturedSource {
+            settings,
+            is_branch: self.is_of_branch,
+        });
         let mut archive = Appender::new(file);
         let report = memory::write::<E>(&mut archive, &temp.with_extension("list"), begun, |entries| {
             let mut dir = LogDir::new(entries, cluster, begun);
@@ -159,9 +181,8 @@ fn manifest(begun: Timestamp, cluster: &str) -> Result<Manifest, InvalidId> {
         window: None,
         consistency: Consistency::default(),
         mode_chosen: false,
-        caveats: vec![
-            "a client has read the partitions one after the other, so they are not of one instant".to_owned(),
-        ],
+        source: None,
+        caveats: vec![],
         damage: Some(vec![]),
         degraded: vec![],
         holds: vec![],

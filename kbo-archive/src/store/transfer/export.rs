@@ -67,6 +67,8 @@ pub async fn export_to_file(
 pub(in crate::store) struct Unfinished {
     pub(in crate::store) file: File,
     pub(in crate::store) temp: PathBuf,
+    /// The name that it gets. If the user has named a link, this is where that leads.
+    target: PathBuf,
 }
 
 impl Unfinished {
@@ -76,8 +78,8 @@ impl Unfinished {
         if !force && fs::symlink_metadata(path).is_ok() {
             return Err(StoreError::Taken(path.display().to_string()));
         }
-        fs::rename(&self.temp, path).map_err(failed("create", path))?;
-        sync_dir(folder_of(path))
+        fs::rename(&self.temp, &self.target).map_err(failed("create", path))?;
+        sync_dir(folder_of(&self.target))
     }
 }
 
@@ -102,17 +104,22 @@ pub(in crate::store) fn opened(path: &Path, force: bool, need: u64) -> Result<(F
         }
         _ => {}
     }
-    let folder = folder_of(path);
+    let target = if path.is_symlink() {
+        fs::canonicalize(path).map_err(failed("follow the link", path))?
+    } else {
+        path.to_owned()
+    };
+    let folder = folder_of(&target);
     if !folder.is_dir() {
         return Err(failed("find the folder", folder)(io::ErrorKind::NotFound.into()));
     }
     fits(folder, need)?;
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = target.file_name().unwrap_or_default().to_string_lossy();
     let temp = folder.join(format!(".{name}.{}.unfinished", std::process::id()));
     remove_file(&temp)?;
     let file = create_new(&temp)?;
     let same = file.try_clone().map_err(failed("write", &temp))?;
-    Ok((same, Some(Unfinished { file, temp })))
+    Ok((same, Some(Unfinished { file, temp, target })))
 }
 
 /// Writes the files that a store exports into a tar.

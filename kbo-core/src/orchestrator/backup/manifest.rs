@@ -110,6 +110,7 @@ impl Backup<'_> {
                 None => Consistency::Cold,
             },
             mode_chosen: self.o.settings.chooses_mode(kind),
+            source: None,
             caveats,
             damage: Some(state.damage.clone()),
             degraded,

@@ -77,7 +77,7 @@ fn a_connected_client_keeps_its_branch() {
         TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
         &registry.branches["used"].server.gates[0],
     );
-    assert!(gate.open(kafka.local_addr().unwrap(), || ()).unwrap());
+    assert!(gate.open(kafka.local_addr().unwrap(), None, || ()).unwrap());
     let client = TcpStream::connect(gate.address()).unwrap();
     let soon = || (0..500).inspect(|_| std::thread::sleep(MOMENT));
     assert!(soon().any(|_| gate.idle().is_zero()));

@@ -34,7 +34,7 @@ pub(crate) use fetch::{Fetch, Fetched};
 pub use groups::Position;
 pub(crate) use producers::Registration;
 pub(super) use serving::{recipient, serve};
-pub(super) use topics::{CONSUMER, ClusterMetadata, DEBUGGER, TOPIC};
+pub(super) use topics::{BROKER, CONSUMER, ClusterMetadata, DEBUGGER, TOPIC};
 
 const RESTORE_ACLS: &str =
     "kbo's principal needs DESCRIBE, CREATE, DELETE and ALTER_CONFIGS on the topics, and READ on them and their groups";

@@ -101,7 +101,17 @@ impl Broker {
         topics: impl IntoIterator<Item = (&'t str, BTreeMap<String, Option<String>>)>,
         dry_run: bool,
     ) -> Result<Vec<(i16, String, String)>, ClientError> {
-        let resources = topics.into_iter().map(|(topic, settings)| {
+        self.alter_of(TOPIC, topics, dry_run)
+    }
+
+    /// The same for resources of any type.
+    pub(in crate::kafka) fn alter_of<'t>(
+        &mut self,
+        kind: i8,
+        names: impl IntoIterator<Item = (&'t str, BTreeMap<String, Option<String>>)>,
+        dry_run: bool,
+    ) -> Result<Vec<(i16, String, String)>, ClientError> {
+        let resources = names.into_iter().map(|(resource, settings)| {
             let changes = settings.iter().map(|(name, value)| {
                 AlterableConfig::default()
                     .with_name(text(name))
@@ -109,8 +119,8 @@ impl Broker {
                     .with_value(value.as_deref().map(text))
             });
             AlterConfigsResource::default()
-                .with_resource_type(TOPIC)
-                .with_resource_name(text(topic))
+                .with_resource_type(kind)
+                .with_resource_name(text(resource))
                 .with_configs(changes.collect())
         });
         let request = IncrementalAlterConfigsRequest::default()

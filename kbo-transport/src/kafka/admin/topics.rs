@@ -34,7 +34,7 @@ pub(in crate::kafka) const CONSUMER: i32 = -1;
 pub(in crate::kafka) const DEBUGGER: i32 = -2;
 /// The types of resources that have a configuration.
 pub(in crate::kafka) const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(in crate::kafka) const BROKER: i8 = 4;
 /// The times that stand for the ends of a log.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
@@ -262,7 +262,13 @@ impl Broker {
             .map(|broker| topic_defaults(&broker))
     }
 
-    fn settings(&mut self, of: i8, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
+    /// Those of a [`TOPIC`] or a [`BROKER`]. The broker without a name has what was set for all while they ran.
+    pub(in crate::kafka) fn settings(
+        &mut self,
+        of: i8,
+        name: &str,
+        with_defaults: bool,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
         /// The source of a topic's own settings.
         const OWN: u8 = 1;
         let resource = DescribeConfigsResource::default()

@@ -91,6 +91,32 @@ impl Credentials {
         })
     }
 
+    /// Those of a client's file alone. What a node would fall back on may be another user's, such as the entry `KafkaServer` of a JAAS file.
+    ///
+    /// # Errors
+    /// Also fails if the file has a key about identity or trust that kbo would not follow.
+    pub(crate) fn of_client(file: &str, surroundings: &Surroundings) -> Result<Self, NodeError> {
+        let client = named_client(file, surroundings)?;
+        let has = |key: &str| client.keys().any(|set| set == key);
+        let is_overruled = |key: &str| match key {
+            "ssl.keystore.certificate.chain" => !has("ssl.keystore.key"),
+            "ssl.keystore.location" => has("ssl.keystore.key"),
+            "ssl.truststore.location" => has("ssl.truststore.certificates"),
+            _ => false,
+        };
+        let unknown = Vec::from_iter(client.keys().filter(|key| is_unfollowed(key) || is_overruled(key)));
+        if !unknown.is_empty() {
+            let text = format!("{file} sets {}, which kbo cannot follow", unknown.join(", "));
+            return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
+                "use the keys of Kafka's Java client: sasl.mechanism, sasl.jaas.config, and ssl.truststore.* and ssl.keystore.* with either a location or the texts",
+            ));
+        }
+        Ok(Self {
+            client: Some(client),
+            ..Self::default()
+        })
+    }
+
     /// Asks for every file that a login may need, so that those are noted which the engine has to provide.
     pub(crate) fn touch(&self, config: &NodeKafkaConfig) {
         self.sources(self.server(config, "").as_ref()).for_each(Source::touch);
@@ -270,6 +296,22 @@ impl Credentials {
     }
 }
 
+/// Whether a key is about identity or trust, and kbo neither uses it nor knows it to change nothing.
+fn is_unfollowed(key: &str) -> bool {
+    const FOLLOWED: &str = "security.protocol sasl.mechanism sasl.jaas.config ssl.key.password ssl.endpoint.identification.algorithm \
+        ssl.truststore.location ssl.truststore.password ssl.truststore.type ssl.truststore.certificates ssl.keystore.location \
+        ssl.keystore.password ssl.keystore.type ssl.keystore.key ssl.keystore.certificate.chain";
+    // Ciphers and versions, the renewal of tokens, Kerberos without its mechanism, and what only a server reads.
+    const IDLE: &str = "ssl.protocol ssl.enabled.protocols ssl.cipher.suites ssl.keymanager.algorithm ssl.trustmanager.algorithm \
+        ssl.secure.random.implementation sasl.login.refresh. sasl.kerberos. ssl.client.auth sasl.enabled.mechanisms \
+        sasl.mechanism.inter.broker.protocol security.inter.broker.protocol";
+    ["ssl.", "sasl.", "security.", "enable.ssl.", "enable.sasl."]
+        .iter()
+        .any(|family| key.starts_with(family))
+        && !FOLLOWED.split_whitespace().any(|known| known == key)
+        && !IDLE.split_whitespace().any(|known| key.starts_with(known))
+}
+
 /// Reads the client properties that kbo.toml names.
 fn named_client(named: &str, surroundings: &Surroundings) -> Result<Source, NodeError> {
     let path = if Path::new(named).is_absolute() {
@@ -409,6 +451,9 @@ fn of_jaas(text: &str, mechanism: Option<Mechanism>) -> Result<Option<Sasl>, &'s
     let (Some(username), Some(password)) = (jaas.option("username"), jaas.option("password")) else {
         return Ok(None);
     };
+    if jaas.option("tokenauth").is_some_and(|value| value.expose() == "true") {
+        return Err("kbo cannot log in with a delegation token (tokenauth)");
+    }
     let scram = [Mechanism::ScramSha512, Mechanism::ScramSha256];
     let mechanisms = match (jaas.module.rsplit('.').next(), mechanism) {
         (Some("PlainLoginModule"), None | Some(Mechanism::Plain)) => vec![Mechanism::Plain],

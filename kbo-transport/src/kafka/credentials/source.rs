@@ -55,6 +55,12 @@ impl Source {
         &self.what
     }
 
+    /// Those that have a value.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        let set = self.properties.entries().filter(|(_, value)| !value.trim().is_empty());
+        set.map(|(key, _)| key)
+    }
+
     pub(super) fn has(&self, key: &str) -> bool {
         self.raw(key).is_some()
     }

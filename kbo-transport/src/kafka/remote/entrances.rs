@@ -1,4 +1,5 @@
-//! Finds addresses and credentials for a client on the central machine, by the same rules as for a probe.
+//! Finds addresses and credentials for a client on the central machine: those of a node by the same rules as for a probe, or those of a
+//! client's file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -55,11 +56,7 @@ fn login_of(file: &Path) -> Result<Login, NodeError> {
         locate: Arc::new(|path| Some(path.into())),
         lent: EngineFiles::default(),
     };
-    let access = KafkaAccess {
-        client_properties: Some(name.clone()),
-        ..KafkaAccess::default()
-    };
-    let credentials = Credentials::gather(access, here)?;
+    let credentials = Credentials::of_client(&name, &here)?;
     // Without a server's configuration, a listener's name is its protocol.
     let (config, listener) = (
         NodeKafkaConfig::default(),

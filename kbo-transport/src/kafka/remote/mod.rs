@@ -15,7 +15,7 @@ mod tests;
 mod topics;
 
 use std::collections::BTreeMap;
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use kbo_archive::topics::Record;
@@ -29,7 +29,7 @@ pub(crate) use entrances::of_broker;
 pub use logs::Edge;
 pub use producer::Producer;
 #[doc(hidden)]
-pub use reader::{Answer, ClusterReader, Groups};
+pub use reader::{Answer, ClusterReader, Groups, Listed, Part};
 pub use topics::{NewTopic, Settings};
 
 use super::admin::Broker;
@@ -51,7 +51,8 @@ pub struct Remote {
     /// Its only SASL mechanism is the one that worked.
     entrance: Entrance,
     tls: Option<Tls>,
-    cluster_id: String,
+    /// What the first connection has shown. All others have to show the same.
+    cluster_id: Option<String>,
     /// `host:port` of every broker.
     brokers: Vec<String>,
     cancel: Cancel,
@@ -105,7 +106,8 @@ impl Remote {
     /// Fails with the address and the reason.
     pub fn enter(entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
         Producer::check_built_in()?;
-        Self::enter_for(REPLAY_ACLS, entrance, cancel)
+        let remote = Self::enter_for(REPLAY_ACLS, entrance, cancel)?;
+        remote.prove_brokers().map(|()| remote)
     }
 
     fn enter_for(acls: &'static str, entrance: Entrance, cancel: Cancel) -> Result<Self, NodeError> {
@@ -120,7 +122,7 @@ impl Remote {
         });
         let mut remote = Self {
             tls: tls.transpose()?,
-            cluster_id: String::new(),
+            cluster_id: None,
             brokers: vec![entrance.address.clone()],
             entrance,
             cancel,
@@ -132,7 +134,7 @@ impl Remote {
 
     fn introduce(&mut self) -> Result<(), ClientError> {
         let metadata = self.ask(&self.brokers, |broker| broker.metadata(&[]))?;
-        self.cluster_id = metadata.id;
+        self.cluster_id = Some(metadata.id);
         self.brokers = metadata.brokers.into_values().collect();
         // From now on only the addresses count that the brokers advertise.
         let (_, broker) = self.connect(&self.brokers).map_err(|error| {
@@ -152,7 +154,7 @@ impl Remote {
 
     /// The id of the cluster.
     pub fn cluster_id(&self) -> &str {
-        &self.cluster_id
+        self.cluster_id.as_deref().unwrap_or_default()
     }
 
     /// The address at which it was entered.
@@ -250,13 +252,37 @@ impl Remote {
         for broker in brokers {
             match self.connect_to(broker) {
                 Ok(connection) => return Ok((broker, connection)),
+                Err(error @ ClientError::Failed(_)) => return Err(about(broker, error)),
                 Err(error) => last = about(broker, error),
             }
         }
         Err(last)
     }
 
+    /// Fails if another cluster answers at any address of any broker. librdkafka makes its own connections, and would not notice.
+    fn prove_brokers(&self) -> Result<(), NodeError> {
+        for broker in &self.brokers {
+            for address in broker.to_socket_addrs().into_iter().flatten() {
+                if let Err(error @ ClientError::Failed(_)) = self.connect_at(broker, address) {
+                    return Err(given_up(about(broker, error)));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn connect_to(&self, broker: &str) -> Result<Broker, ClientError> {
+        let mut last = ClientError::Unreached("the name does not resolve".to_owned());
+        for address in broker.to_socket_addrs().into_iter().flatten() {
+            match self.connect_at(broker, address) {
+                Err(error @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = error,
+                ended => return ended,
+            }
+        }
+        Err(last)
+    }
+
+    fn connect_at(&self, broker: &str, address: SocketAddr) -> Result<Broker, ClientError> {
         let host = broker
             .rsplit_once(':')
             .map_or(broker, |(host, _)| host)
@@ -268,22 +294,26 @@ impl Remote {
             // An entrance has no mechanism that must not be used on it.
             plain_in_clear: true,
         });
-        let mut last = ClientError::Unreached("the name does not resolve".to_owned());
-        for address in broker.to_socket_addrs().into_iter().flatten() {
-            let attempt = Attempt {
-                address,
-                tls: self.tls.as_ref().map(|tls| (tls, host)),
-                sasl: sasl.as_ref(),
-                connect: CONNECT,
-                deadline: Instant::now() + REQUEST,
-                node_id: None,
-            };
-            match Broker::connect(&attempt, self.acls) {
-                Err(error @ (ClientError::NotYet(_) | ClientError::Unreached(_))) => last = error,
-                ended => return ended,
-            }
+        let attempt = Attempt {
+            address,
+            tls: self.tls.as_ref().map(|tls| (tls, host)),
+            sasl: sasl.as_ref(),
+            connect: CONNECT,
+            deadline: Instant::now() + REQUEST,
+            node_id: None,
+        };
+        let mut connected = Broker::connect(&attempt, self.acls)?;
+        let Some(meant) = &self.cluster_id else {
+            return Ok(connected);
+        };
+        let found = connected.metadata(&[])?.id;
+        if found == *meant {
+            return Ok(connected);
         }
-        Err(last)
+        let text = format!("another Kafka answers there: its cluster id is {found}, and not {meant}");
+        Err(ClientError::Failed(NodeError::new(NodeErrorKind::State, text).hint(
+            "the addresses that the brokers advertise must lead to them from this machine; through a tunnel, forward those very addresses",
+        )))
     }
 }
 

@@ -53,6 +53,7 @@ impl Remote {
             Codec::Gzip | Codec::Zstd => Codec::Lz4,
             built_in => built_in,
         };
+        self.prove_brokers()?;
         let mut config = self.login();
         config
             .set("bootstrap.servers", self.brokers.join(","))

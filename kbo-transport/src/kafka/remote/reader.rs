@@ -4,8 +4,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use kbo_archive::store::capture::Spooled;
 use kbo_core::cancel::Cancel;
 use kbo_core::ports::entrance::Entrance;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
@@ -13,29 +14,64 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::COMMITS;
 
 use super::{ClientError, Edge, Position, REQUEST, Remote, Settings, about};
-use crate::kafka::admin::{Broker, CONSUMER, ClusterMetadata, Fetch};
+use crate::kafka::admin::{BROKER, Broker, CONSUMER, ClusterMetadata, DEBUGGER, Fetch, Fetched};
 
 const ACLS: &str = "the principal needs READ and DESCRIBE_CONFIGS on the topics, and DESCRIBE on their groups";
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 /// A broker whose quota is used up holds back a whole answer, and a slow line may not carry one in time. So requests shrink down to this.
 const SMALLEST: i32 = 16 << 10;
+/// A broker that has just started may not know a topic yet. So one counts as gone only if all brokers have lacked it for so long.
+const MISSING: Duration = Duration::from_secs(1);
 
 #[doc(hidden)]
 pub struct ClusterReader {
     remote: Remote,
-    /// The id and the number of partitions of each topic, as they were at first.
-    pub topics: BTreeMap<String, ([u8; 16], usize)>,
+    /// The topics as they were when they were last [listed](Self::list).
+    pub topics: BTreeMap<String, Listed>,
+    /// Since when each of them is missing, and in how many answers.
+    missing: RefCell<BTreeMap<String, (Instant, usize)>>,
+    /// The topic for whose deletion the last request has failed.
+    vanished: Cell<Option<String>>,
     metadata: RefCell<Option<ClusterMetadata>>,
     connections: RefCell<BTreeMap<String, (Instant, Broker)>>,
     /// The most bytes for the next fetch.
     appetite: Cell<i32>,
 }
 
+/// A topic in the list of all.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Listed {
+    pub id: [u8; 16],
+    pub partitions: usize,
+    pub replication: usize,
+}
+
+/// What to fetch.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    pub name: &'a PartitionName,
+    pub offset: i64,
+    /// An offset that the log is known to reach.
+    pub end: i64,
+    /// About the most to get.
+    pub bytes: i32,
+    /// What was read so far, if the log may be compacted. Only such a log can end in a gap.
+    pub compacted: Option<&'a Spooled>,
+}
+
 /// The answer to a fetch.
 #[doc(hidden)]
 pub enum Answer {
-    /// The last one may be cut off. There are none if the log ends in a gap.
-    Batches { bytes: Vec<u8>, high_watermark: i64 },
+    Batches {
+        /// The last one may be cut off. There are none only if the offset is the end, or if the log is proven to end in a gap.
+        bytes: Vec<u8>,
+        /// The producer and the first offset of the aborted transactions among them. They are known only for a compacted log, and only
+        /// before its first open transaction.
+        aborted: Option<Vec<(i64, i64)>>,
+        high_watermark: i64,
+    },
     /// The partition begins at this later offset now.
     Deleted(i64),
 }
@@ -55,18 +91,54 @@ impl ClusterReader {
         let mut reader = Self {
             remote: Remote::enter_for(ACLS, entrance, cancel)?,
             topics: BTreeMap::new(),
+            missing: RefCell::default(),
+            vanished: Cell::default(),
             metadata: RefCell::default(),
             connections: RefCell::default(),
             appetite: Cell::new(i32::MAX),
         };
-        reader.topics = reader.patiently("list the topics", |metadata| {
-            Ok(metadata
-                .topics
-                .iter()
-                .map(|(name, (id, partitions))| (name.clone(), (*id, partitions.len())))
-                .collect())
+        reader.list().map(|_| reader)
+    }
+
+    /// Lists the topics again, and returns whether they have changed.
+    pub fn list(&mut self) -> Result<bool, NodeError> {
+        self.metadata.take();
+        let topics = self.patiently("list the topics", |metadata| {
+            let listed = metadata.topics.iter().map(|(name, (id, partitions))| {
+                // A partition that is being moved has the old and the new replicas.
+                let replication = partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(1);
+                let (id, partitions) = (*id, partitions.len());
+                (
+                    name.clone(),
+                    Listed {
+                        id,
+                        partitions,
+                        replication,
+                    },
+                )
+            });
+            Ok(listed.collect())
         })?;
-        Ok(reader)
+        Ok(std::mem::replace(&mut self.topics, topics) != self.topics)
+    }
+
+    /// The topic whose deletion has caused the last error, if that was the cause.
+    pub fn take_vanished(&self) -> Option<String> {
+        self.vanished.take()
+    }
+
+    /// All settings of the first broker that tells them. The error is that of the last one.
+    pub fn broker_settings(&self) -> Result<Result<Settings, String>, NodeError> {
+        self.patiently("read the settings of the brokers", |metadata| {
+            let mut found = Err("no broker is registered".to_owned());
+            for (id, address) in &metadata.brokers {
+                match self.ask(address, |broker| broker.settings(BROKER, &id.to_string(), true)) {
+                    Ok(settings) => return Ok(Ok(settings)),
+                    Err(error) => found = Err(error.text().to_owned()),
+                }
+            }
+            Ok(found)
+        })
     }
 
     /// A topic's own settings, and all that apply to it.
@@ -82,14 +154,21 @@ impl ClusterReader {
     /// For each partition, the offset of an [`Edge`], or of the first record from a time on. That is negative if there is none.
     pub fn offsets(&self, names: &[PartitionName], time: i64) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
         self.patiently("read the offsets of the partitions", |metadata| {
-            self.offsets_now(metadata, names, time, false)
+            self.offsets_now(metadata, names, CONSUMER, time, false)
         })
     }
 
     /// Where the first open transaction of each partition begins, or else its end.
     pub fn stable_ends(&self, names: &[PartitionName]) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
         self.patiently("read the offsets of the partitions", |metadata| {
-            self.offsets_now(metadata, names, Edge::End as i64, true)
+            self.offsets_now(metadata, names, CONSUMER, Edge::End as i64, true)
+        })
+    }
+
+    /// Where each leader's log ends, with the records that not all replicas have yet.
+    pub fn log_ends(&self, names: &[PartitionName]) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
+        self.patiently("read the offsets of the partitions", |metadata| {
+            self.offsets_now(metadata, names, DEBUGGER, Edge::End as i64, false)
         })
     }
 
@@ -97,6 +176,7 @@ impl ClusterReader {
         &self,
         metadata: &ClusterMetadata,
         names: &[PartitionName],
+        asker: i32,
         time: i64,
         is_stable: bool,
     ) -> Result<BTreeMap<PartitionName, i64>, ClientError> {
@@ -106,7 +186,7 @@ impl ClusterReader {
         }
         for (leader, names) in led {
             self.ask(leader, |broker| {
-                let mut found = broker.offsets(&names, CONSUMER, time, is_stable)?;
+                let mut found = broker.offsets(&names, asker, time, is_stable)?;
                 for name in names {
                     let (code, offset) = found
                         .remove(&name)
@@ -120,54 +200,97 @@ impl ClusterReader {
         Ok(offsets)
     }
 
-    /// About so many bytes from `offset` on, of a log that is known to reach `end`. Only a log that `has_gaps` may answer with none.
-    pub fn fetch(
-        &self,
-        name: &PartitionName,
-        (offset, end): (i64, i64),
-        bytes: i32,
-        has_gaps: bool,
-    ) -> Result<Answer, NodeError> {
+    /// An empty answer is no end of a log: a slow read from tiered storage has it too. So it waits, and asks for less.
+    pub fn fetch(&self, part: Part<'_>) -> Result<Answer, NodeError> {
+        let Part { name, offset, end, .. } = part;
         self.patiently(&format!("read {name} at offset {offset}"), |metadata| {
-            let (leader, bytes) = (self.leader(metadata, name)?, bytes.min(self.appetite.get()));
+            let bytes = part.bytes.min(self.appetite.get());
             let appetite = self.appetite.replace(SMALLEST.max(bytes / 4));
-            let fetched = self.ask(leader, |broker| {
-                match broker.fetch_with_code(
+            let read = |read_committed| {
+                self.read(
+                    metadata,
                     name,
                     Fetch {
                         offset,
                         bytes,
-                        read_committed: false,
+                        read_committed,
                     },
-                )? {
-                    (OFFSET_OUT_OF_RANGE, _) => Ok(None),
-                    (code, fetched) => broker.check("Fetch", code, "").map(|()| Some(fetched)),
-                }
-            })?;
-            self.appetite.set(appetite.saturating_add(appetite / 4));
+                )
+            };
+            // Only such a reader is told of aborted transactions, and it gets nothing from the first open one on.
+            let mut is_stable = part.compacted.is_some();
+            let mut fetched = read(is_stable)?;
+            if is_stable && fetched.as_ref().is_some_and(|it| it.batches.is_empty()) {
+                (is_stable, fetched) = (false, read(false)?);
+            }
             let why = match fetched {
                 // A former leader answers too, and may be behind.
                 Some(fetched) if fetched.end < end => {
                     format!("its log ends at {} now, and had reached {end}", fetched.end)
                 }
-                Some(fetched) if fetched.batches.is_empty() && !has_gaps => {
+                Some(fetched) if fetched.batches.is_empty() && offset < end && !self.is_gap(metadata, part)? => {
                     "the broker serves no records there".to_owned()
                 }
                 Some(fetched) => {
+                    self.appetite.set(appetite.saturating_add(appetite / 4));
                     return Ok(Answer::Batches {
                         bytes: fetched.batches,
+                        aborted: is_stable.then_some(fetched.aborted),
                         high_watermark: fetched.end,
                     });
                 }
-                None => {
-                    match self.offsets_now(metadata, std::slice::from_ref(name), Edge::Start as i64, false)?[name] {
-                        start if start > offset => return Ok(Answer::Deleted(start)),
-                        _ => "its log no longer has that offset".to_owned(),
-                    }
-                }
+                None => match self.offset_now(metadata, name, Edge::Start as i64)? {
+                    start if start > offset => return Ok(Answer::Deleted(start)),
+                    _ => "its log no longer has that offset".to_owned(),
+                },
             };
             Err(ClientError::NotYet(why))
         })
+    }
+
+    /// Whether compaction has left nothing from the offset on. Then the broker finds no later record by its time, serves the batch
+    /// before the gap between two empty answers, and has nothing at the last offset either.
+    fn is_gap(&self, metadata: &ClusterMetadata, part: Part<'_>) -> Result<bool, ClientError> {
+        let Some(seen) = part.compacted else { return Ok(false) };
+        let later = seen.latest.map_or(0, |latest| latest.saturating_add(1).max(0));
+        if self.offset_now(metadata, part.name, later)? >= part.offset {
+            return Ok(false);
+        }
+        let is_empty = |offset| {
+            let fetch = Fetch {
+                offset,
+                bytes: SMALLEST,
+                read_committed: false,
+            };
+            Ok::<_, ClientError>(self.read(metadata, part.name, fetch)?.map(|it| it.batches.is_empty()))
+        };
+        if let Some(last) = seen.last_batch
+            && is_empty(last)? == Some(true)
+            // Unless the cleaner has removed that batch meanwhile.
+            && self.offset_now(metadata, part.name, (later - 1).max(0))? >= 0
+        {
+            return Ok(false);
+        }
+        Ok(is_empty(part.end - 1)? == Some(true) && is_empty(part.offset)? == Some(true))
+    }
+
+    /// `None` if the log lacks the offset.
+    fn read(
+        &self,
+        metadata: &ClusterMetadata,
+        name: &PartitionName,
+        fetch: Fetch,
+    ) -> Result<Option<Fetched>, ClientError> {
+        self.ask(self.leader(metadata, name)?, |broker| {
+            match broker.fetch_with_code(name, fetch)? {
+                (OFFSET_OUT_OF_RANGE, _) => Ok(None),
+                (code, fetched) => broker.check("Fetch", code, "").map(|()| Some(fetched)),
+            }
+        })
+    }
+
+    fn offset_now(&self, metadata: &ClusterMetadata, name: &PartitionName, time: i64) -> Result<i64, ClientError> {
+        Ok(self.offsets_now(metadata, std::slice::from_ref(name), CONSUMER, time, false)?[name])
     }
 
     /// The groups that the principal may describe, with their offsets in some topics.
@@ -233,17 +356,21 @@ impl ClusterReader {
     }
 
     fn leader<'m>(&self, metadata: &'m ClusterMetadata, name: &PartitionName) -> Result<&'m String, ClientError> {
-        // A broker that has just started may not know it yet.
-        let (id, partitions) = metadata
-            .topics
-            .get(&name.topic)
-            .ok_or_else(|| ClientError::NotYet(format!("topic {} is gone", name.topic)))?;
-        if self.topics.get(&name.topic).is_some_and(|(first, _)| first != id) {
-            let error = NodeError::new(
-                NodeErrorKind::State,
-                format!("topic {} was deleted and created again", name.topic),
-            );
-            return Err(ClientError::Failed(error.hint("repeat this command")));
+        let vanished = |how: &str| {
+            self.vanished.set(Some(name.topic.clone()));
+            let error = NodeError::new(NodeErrorKind::State, format!("topic {} was deleted{how}", name.topic));
+            Err(ClientError::Failed(error.hint("repeat this command")))
+        };
+        let Some((id, partitions)) = metadata.topics.get(&name.topic) else {
+            return match self.missing.borrow().get(&name.topic) {
+                Some((since, answers)) if since.elapsed() > MISSING && *answers > self.remote.brokers.len() => {
+                    vanished("")
+                }
+                _ => Err(ClientError::NotYet(format!("topic {} is gone", name.topic))),
+            };
+        };
+        if self.topics.get(&name.topic).is_some_and(|first| first.id != *id) {
+            return vanished(" and created again");
         }
         let leader = partitions
             .iter()
@@ -258,6 +385,7 @@ impl ClusterReader {
         mut attempt: impl FnMut(&ClusterMetadata) -> Result<T, ClientError>,
     ) -> Result<T, NodeError> {
         let mut brokers = self.remote.brokers.clone();
+        self.vanished.take();
         self.remote.patiently(doing, || {
             let metadata = match self.metadata.take() {
                 Some(metadata) => metadata,
@@ -269,6 +397,7 @@ impl ClusterReader {
                         errors
                             .iter()
                             .try_for_each(|(name, code)| broker.check(&format!("Metadata of {name}"), *code, ""))?;
+                        self.note_missing(&metadata);
                         Ok(metadata)
                     })?
                 }
@@ -279,6 +408,14 @@ impl ClusterReader {
             }
             answer
         })
+    }
+
+    fn note_missing(&self, metadata: &ClusterMetadata) {
+        let mut missing = self.missing.borrow_mut();
+        missing.retain(|name, _| !metadata.topics.contains_key(name));
+        for name in self.topics.keys().filter(|name| !metadata.topics.contains_key(*name)) {
+            missing.entry(name.clone()).or_insert((Instant::now(), 0)).1 += 1;
+        }
     }
 
     fn ask<T>(

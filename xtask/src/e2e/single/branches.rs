@@ -74,7 +74,7 @@ fn states(kbo: &Kbo) -> Result<Vec<Value>> {
 }
 
 /// Reports every failure among checks that share a set-up.
-fn all_of<const N: usize>(checks: [Result<()>; N]) -> Result<()> {
+pub(super) fn all_of<const N: usize>(checks: [Result<()>; N]) -> Result<()> {
     let failures = Vec::from_iter(
         checks
             .into_iter()

@@ -1,11 +1,14 @@
 //! A capture has what a client reads of its source, and its file needs no configuration.
 
+mod contents;
+mod likeness;
 mod slow;
 mod sources;
 
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -27,6 +30,11 @@ pub(super) const CASES: &[Case] = &[
     Case::new("captures_begin_later_if_records_are_deleted", slow::overtaken).long(),
     Case::new("captures_since_a_time_keep_compacted_topics_whole", since).long(),
     Case::new("captures_and_exports_stand_in_for_backups", like_backups).long(),
+    Case::new("seeds_and_images_hold_only_what_they_show", contents::shown).long(),
+    Case::new("seeds_reach_no_other_user_and_no_other_cluster", contents::private).long(),
+    Case::new("seeds_have_the_settings_that_were_asked_for", likeness::settings).long(),
+    Case::new("seeds_split_no_transaction_and_outlast_a_deleted_topic", slow::changing).long(),
+    Case::new("seeds_wait_for_slow_reads_from_tiered_storage", slow::tiered).long(),
 ];
 
 /// Lets the container go soon after its case. `kbo branches remove --all` would take the branches of the other journeys too.
@@ -107,6 +115,41 @@ impl Checkout {
         ])
     }
 
+    /// Runs a script in the folder, and returns what it prints. `$SOURCE` has the brokers.
+    fn sh(&self, script: &str) -> Result<String> {
+        let mut shell = Command::new("sh");
+        let ran = shell
+            .args(["-ec", script])
+            .current_dir(&self.folder)
+            .env("SOURCE", &self.source)
+            .output()?;
+        ensure!(
+            ran.status.success(),
+            "`{script}` fails: {}",
+            String::from_utf8_lossy(&ran.stderr)
+        );
+        Ok(String::from_utf8(ran.stdout)?)
+    }
+
+    /// Saves a branch of `args` as made.tar, once the lab's client has run these subcommands on it.
+    fn save_after(&mut self, args: &[&str], lines: &[&str]) -> Result<Ran> {
+        let wait = "echo $KAFKA_BOOTSTRAP_SERVERS >address; read -r _ <done";
+        self.sh("rm -f address done; mkfifo address done")?;
+        let command = [
+            &["branch", IDLE, "--save=made.tar", "--force"],
+            args,
+            &["--", "sh", "-c", wait],
+        ]
+        .concat();
+        let running = self.kbo.spawn(&command)?;
+        let address = self.sh("timeout 120 cat address")?;
+        let done = lines
+            .iter()
+            .try_for_each(|line| at(&mut self.client, address.trim(), line).map(drop));
+        fs::write(self.folder.join("done"), "\n")?;
+        done.and(running.end()?.expect(0))
+    }
+
     /// Fails unless `kbo cat` prints these offsets of partition 0.
     fn has_offsets(&self, file: &str, topic: &str, expected: Range<i64>) -> Result<()> {
         let printed = self.kbo.json(&["cat", file, topic, "--partition=0"])?;
@@ -114,7 +157,10 @@ impl Checkout {
         let found = Vec::from_iter(records.filter_map(|record| record["offset"].as_i64()));
         ensure!(
             found == Vec::from_iter(expected.clone()),
-            "{topic} of {file} has not {expected:?}, but {found:?}"
+            "{topic} of {file} has not {expected:?}, but {} records from {:?} to {:?}",
+            found.len(),
+            found.first(),
+            found.last()
         );
         Ok(())
     }
@@ -176,6 +222,10 @@ fn everyday(scene: &mut Scene) -> Result<()> {
         .says("continue with it: readers")?;
     here.has_offsets("last.tar", "shop.orders", 240..250)?;
     here.has_offsets("last.tar", "shop.keyed", 0..60)?;
+    ensure!(
+        !here.expect(0, "verify last.tar")?.tells("hidden"),
+        "last.tar has hidden records"
+    );
 
     let kcat = "timeout 60 kcat -q -b $KAFKA_BOOTSTRAP_SERVERS -t customers";
     let (write, read) = (format!("echo alice | {kcat} -P"), format!("{kcat} -Ce"));

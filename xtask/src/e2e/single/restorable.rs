@@ -60,7 +60,8 @@ fn of_image(scene: &mut Scene) -> Result<()> {
     let (project, choice) = (Project::empty(scene)?, ["--container", &node.name]);
     let kbo = |code, args: &[&str]| project.kbo.expect(code, &[args, &choice].concat());
     let run = || {
-        node.docker(&["run", "--detach", "--name", &node.name, &tag])
+        let address = "--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092";
+        node.docker(&["run", "--detach", "--name", &node.name, address, &tag])
             .and_then(|_| node.wait_for(&node.name))
     };
     let remove = || node.docker(&["rm", "--force", "--volumes", &node.name]);

@@ -59,7 +59,7 @@ pub(super) fn of_two_brokers(scene: &mut Scene) -> Result<()> {
     let mut run = |line: &str| at(&mut client, started.stdout.trim(), line).map(drop);
     all_of([
         warns(&started, &["shop-counts-changelog", "state.dir"]),
-        warns(&started, &["the topic pipes", "(to-billing)", "config.storage.topic"]),
+        warns(&started, &["the topic pipes", "(to-billing)", "it is empty here"]),
         run("allow --prefix orders --operations READ"),
         run("feature --name share.version --level 0").and_then(|()| run("feature --name share.version --level 1")),
         frees_deleted_topics(scene, &mut run),

@@ -97,7 +97,7 @@ pub(super) fn testcontainers(scene: &mut Scene) -> Result<()> {
     project
         .kbo
         .expect(0, &["image", "seeded", "--tag", &name])?
-        .says("holds the backup's records")?;
+        .says("holds real records")?;
     copy(&project, "ImageTest.java")?;
     run(&project, &[&format!("IMAGE={name}"), "mvn", "-B", "test"])?
         .expect(0)?

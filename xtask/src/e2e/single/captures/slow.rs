@@ -1,10 +1,15 @@
 //! What can happen while a capture reads.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
 use super::{Checkout, Scene};
+use crate::e2e::nodes::wait_until;
+use crate::e2e::single::branches::all_of;
+use crate::lab::{self, Single};
 
 /// Enough for a slow capture of a minute.
 const BULK: &[&str] = &[
@@ -32,7 +37,7 @@ pub(super) fn unfinished(scene: &mut Scene) -> Result<()> {
     is_untouched("Ctrl-C")?;
 
     // The new topic has the same offsets, so only its id tells it from the old one.
-    let running = here.capture_slowly("--force seed.tar")?;
+    let running = here.capture_slowly("--topic bulk --force seed.tar")?;
     running.signal("-STOP")?;
     here.ask("delete --topic bulk")?;
     here.write(BULK)?;
@@ -65,4 +70,113 @@ pub(super) fn overtaken(scene: &mut Scene) -> Result<()> {
     here.has_offsets("seed.tar", "bulk", 3907..4000)?;
     let digest = here.ask("digest")?;
     here.serves(&["seed.tar"], &digest, &["bulk"]).map(drop)
+}
+
+pub(super) fn changing(scene: &mut Scene) -> Result<()> {
+    const KEYED: &str = "create --topic keyed --partitions 1 --config cleanup.policy=compact segment.ms=500 \
+        min.cleanable.dirty.ratio=0.001 delete.retention.ms=1";
+    let mut here = Checkout::start(scene)?;
+    here.write(&["hurry-cleaner", "create --topic plain --partitions 1", KEYED])?;
+    here.write(&[
+        "create --topic bulk --partitions 1",
+        "produce --topic bulk --records 400 --batch-size 16384",
+    ])?;
+    let (mut writer, pair) = (
+        scene.node.client_serving()?,
+        "pair --topic plain --second keyed --seconds 25",
+    );
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(move || writer.run(&Vec::from_iter(pair.split(' '))));
+        wait_until("transactions are written", Duration::from_secs(20), || {
+            Ok(here
+                .sh("kcat -b $SOURCE -Cqe -t plain | wc -l")?
+                .trim()
+                .parse::<u32>()?
+                > 100)
+        })?;
+        here.capture_slowly("seed.tar")?.end()?.expect(0)?;
+        writing
+            .join()
+            .map_err(|_| anyhow::anyhow!("the producer has panicked"))?
+    })?;
+    let keys = |topic: &str| -> Result<BTreeSet<String>> {
+        let printed = here
+            .kbo
+            .json(&["cat", "seed.tar", topic, "--isolation=read_committed"])?;
+        let records = printed["data"]["records"].as_array().into_iter().flatten();
+        Ok(records
+            .filter_map(|record| Some(record["key"].as_str()?.to_owned()))
+            .collect())
+    };
+    let (plain, mut keyed) = (keys("plain")?, keys("keyed")?);
+    let has_last = keyed.remove("last");
+    let whole = || {
+        let (apart, aborted) = (&plain ^ &keyed, keyed.iter().find(|key| key.starts_with("aborted")));
+        ensure!(
+            apart.is_empty(),
+            "{} of {} transactions are in only one topic",
+            apart.len(),
+            plain.len()
+        );
+        ensure!(
+            has_last && aborted.is_none(),
+            "the last value is there: {has_last}; committed: {aborted:?}"
+        );
+        Ok(())
+    };
+    let (whole, mut vanishing) = (whole(), |topic: &str, left: &str| {
+        let running = here.capture_slowly("--topic bulk|plain --force seed.tar")?;
+        here.ask(&format!("delete --topic {topic}"))?;
+        running
+            .end()?
+            .expect(0)?
+            .says(&format!("left out: {topic}"))?
+            .says(left)
+            .map(drop)
+    });
+    // The first has not been read when it goes, and the second is being read.
+    all_of([
+        whole,
+        vanishing("plain", "written: 1 topic"),
+        vanishing("bulk", "written: 0 topics"),
+    ])
+}
+
+/// Once the quota for reads from the remote storage is used up, Kafka answers without records.
+const TIERED: &str = "REMOTE_LOG_STORAGE_SYSTEM_ENABLE=true REMOTE_LOG_METADATA_MANAGER_LISTENER_NAME=PLAINTEXT
+REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME=org.apache.kafka.server.log.remote.storage.LocalTieredStorage
+REMOTE_LOG_STORAGE_MANAGER_CLASS_PATH=/mnt/tiered.jar RSM_CONFIG_DIR=/tmp/remote REMOTE_LOG_MANAGER_TASK_INTERVAL_MS=500
+RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_REPLICATION_FACTOR=1 RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_MIN_ISR=1
+RLMM_CONFIG_REMOTE_LOG_METADATA_TOPIC_NUM_PARTITIONS=1 LOG_RETENTION_CHECK_INTERVAL_MS=500 LOG_INITIAL_TASK_DELAY_MS=500
+REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND=100000 REMOTE_LOG_MANAGER_FETCH_QUOTA_WINDOW_NUM=3
+AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer ALLOW_EVERYONE_IF_NO_ACL_FOUND=true";
+
+pub(super) fn tiered(scene: &mut Scene) -> Result<()> {
+    let jar = scene.dir.join("tiered.jar");
+    lab::tiered_storage(&Single::version(), &jar)?;
+    scene.node.mounts.push(format!("{}:/mnt/tiered.jar", jar.display()));
+    for (name, value) in TIERED.split_whitespace().filter_map(|pair| pair.split_once('=')) {
+        scene.node.set(&format!("KAFKA_{name}"), value);
+    }
+    let mut here = Checkout::start(scene)?;
+    here.write(&[
+        "create --topic tiered --partitions 1 --config remote.storage.enable=true segment.bytes=1048576 local.retention.ms=1",
+        "produce --topic tiered --records 3000 --batch-size 16384",
+    ])?;
+    let first = format!("{}/tiered-0/{:020}.log", Single::DATA, 0);
+    wait_until(
+        "the first segment is only in the remote storage",
+        Duration::from_secs(90),
+        || {
+            Ok(scene
+                .node
+                .docker(&["exec", &scene.node.name, "test", "!", "-e", &first])
+                .is_ok())
+        },
+    )?;
+    // Without the topic's settings, kbo must reckon with gaps of compaction.
+    here.ask("allow --prefix tiered --operations READ DESCRIBE")?;
+    here.capture(0, "--topic tiered seed.tar")?
+        .says("lacks DESCRIBE_CONFIGS")?;
+    here.has_offsets("seed.tar", "tiered", 0..3000)
 }
