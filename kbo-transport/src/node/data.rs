@@ -10,9 +10,9 @@ use kbo_core::hazard::StartRisk;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny};
 use kbo_core::ports::node::{
-    ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, CleanStopProof, ContainerState, DirSpace, FactsRequest,
-    FormatReport, FormatRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
-    SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest, UnitFacts,
+    ArchiveReport, ArchiveRequest, CleanReport, CleanRequest, CleanStopProof, ContainerFacts, ContainerState, DirSpace,
+    FactsRequest, FormatReport, FormatRequest, NodeContainer, NodeData, NodeError, NodeErrorKind, NodeFacts,
+    SnapshotReport, SnapshotRequest, StageReport, StageRequest, SwapOutcome, SwapRequest, UnitFacts,
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 
@@ -25,10 +25,10 @@ impl NodeData for LocalNode {
         let dirs = self.spec.dirs_of(&request.datasets);
         let looking = blocking(move || Ok::<_, NodeError>(dirs.iter().map(facts::dir_facts_and_links).collect()));
         let of_kafka = async {
-            match self.is_companion() {
-                true => (None, None),
-                false => tokio::join!(self.kafka_version(), self.topic_settings(&request.datasets)),
+            if self.is_companion() {
+                return (None, None);
             }
+            tokio::join!(self.kafka_version(), self.topic_settings(&request.datasets))
         };
         let (engine, mut container, (kafka_version, topics), dirs) =
             tokio::join!(self.engine.facts(), self.inspect(), of_kafka, looking);
@@ -78,11 +78,7 @@ impl NodeData for LocalNode {
             let specs = self.spec.dirs_of(&request.datasets);
             self.judge_extent(&found.facts, &specs, &mut dirs).await;
             self.judge_coverage(found, &specs, &mut dirs).await;
-            unit = match (&self.service, &self.pod) {
-                (Some(service), _) => service.unit_facts().await,
-                (_, Some(pod)) if engine.is_ok() => Some(pod.owner_facts().await?),
-                _ => self.systemctl.unit_of(&self.spec.container, &found.facts).await,
-            };
+            unit = self.owner_of(&found.facts, engine.is_ok()).await?;
         }
         if let (Ok(None), Some(name)) = (&container, &self.spec.unit) {
             start_risk = self.unit_doubt().await.map(|unit| StartRisk::new(unit.doubt));
@@ -281,5 +277,16 @@ impl LocalNode {
             return Err(NodeError::new(NodeErrorKind::State, text).hint("stop it, and run the command again"));
         }
         Ok(outcome)
+    }
+}
+
+impl LocalNode {
+    /// The unit or the StatefulSet that starts a container.
+    async fn owner_of(&self, container: &ContainerFacts, engine_answers: bool) -> Result<Option<UnitFacts>, NodeError> {
+        Ok(match (&self.service, &self.pod) {
+            (Some(service), _) => service.unit_facts().await,
+            (_, Some(pod)) if engine_answers => Some(pod.owner_facts().await?),
+            _ => self.systemctl.unit_of(&self.spec.container, container).await,
+        })
     }
 }
