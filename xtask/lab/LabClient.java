@@ -30,6 +30,7 @@ import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -38,6 +39,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
@@ -1101,6 +1103,8 @@ public final class LabClient {
         long[] longest;
         long[] anyLast = {0};
         long[] anyLongest = {0};
+        Set<Long> numbers = ConcurrentHashMap.newKeySet();
+        long next = 0;
         try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(probeConfig())) {
             int partitions = producer.partitionsFor(topic).size();
             last = new long[partitions];
@@ -1114,7 +1118,9 @@ public final class LabClient {
             while (!stopped.getAsBoolean()) {
                 for (int p = 0; p < partitions; p++) {
                     int partition = p;
-                    producer.send(new ProducerRecord<>(topic, p, null, new byte[64]), (metadata, error) -> {
+                    long number = ++next;
+                    byte[] value = ByteBuffer.allocate(64).putLong(number).array();
+                    producer.send(new ProducerRecord<>(topic, p, null, value), (metadata, error) -> {
                         if (error != null) {
                             failed.incrementAndGet();
                             return;
@@ -1126,6 +1132,7 @@ public final class LabClient {
                         last[partition] = now;
                         anyLast[0] = now;
                         acked.incrementAndGet();
+                        numbers.add(number);
                     });
                 }
                 Thread.sleep(20);
@@ -1137,8 +1144,26 @@ public final class LabClient {
         result.put("longest_silence_ms", anyLongest[0] / 1_000_000);
         result.put("acked", acked.get());
         result.put("failed", failed.get());
+        if (options.containsKey("read-back")) {
+            result.put("lost", missing(topic, last.length, numbers));
+        }
         print(result);
         reported.countDown();
+    }
+
+    /** How many of the probe's records a consumer does not get. A count would not do, because a retry without idempotence doubles some. */
+    private int missing(String topic, int partitions, Set<Long> numbers) throws IOException {
+        try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(consumerConfig("read_uncommitted"))) {
+            List<TopicPartition> all = IntStream.range(0, partitions).mapToObj(p -> new TopicPartition(topic, p)).toList();
+            consumer.assign(all);
+            consumer.seekToBeginning(all);
+            for (int polls = 0; polls < 20 && !numbers.isEmpty(); ) {
+                ConsumerRecords<byte[], byte[]> records = consumer.poll(Duration.ofSeconds(1));
+                records.forEach(record -> numbers.remove(ByteBuffer.wrap(record.value()).getLong()));
+                polls += records.isEmpty() ? 1 : 0;
+            }
+        }
+        return numbers.size();
     }
 
     /** Returns whether standard input has ended or SIGTERM has arrived. After SIGTERM, Java waits up to 15 s for `reported`. */

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::world::text;
-use super::{Case, World, data, nodes};
+use super::{Case, World, nodes};
 
 const NAME: &str = "plain_backups_lose_no_record_of_a_producer_with_acks_1";
 
@@ -22,7 +22,7 @@ fn hasty_producer(world: &mut World) -> Result<()> {
         lab.client_run(["create", "--topic", topic, "--partitions", "3"])?;
     }
     lab.client_run(["produce", "--topic", QUIET, "--records", "10"])?;
-    let producer = lab.client_begin(["probe", "--topic", HASTY, "--acks", "1"])?;
+    let producer = lab.client_begin(["probe", "--topic", HASTY, "--acks", "1", "--read-back"])?;
     let mut id = String::new();
     for _ in 0..rounds {
         id = text(&kbo.json(&["backup"])?, "id")?;
@@ -34,15 +34,12 @@ fn hasty_producer(world: &mut World) -> Result<()> {
         .says("--allow-restart")?;
 
     let written = producer.finish()?;
-    nodes::untouched(lab, &before)?;
-    // It does not count its first record of each partition.
-    let acked = written["acked"].as_u64().context("the producer has no count")? + 3;
-    lab.wait_ready(super::WHOLE)?;
-    let read = data::count(lab, HASTY)?;
+    let acked = written["acked"].as_u64().context("the producer has no count")?;
     ensure!(
-        written["failed"] == 0 && read == Some(acked),
-        "{read:?} of {acked} records are there: {written}"
+        acked > 0 && written["failed"] == 0 && written["lost"] == 0,
+        "not all records are there: {written}"
     );
+    nodes::untouched(lab, &before)?;
     lab.client_run(["delete", "--topic", HASTY, QUIET])?;
     world.note(format!("{rounds} backups, all {acked} records are there"));
     Ok(())
