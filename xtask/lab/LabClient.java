@@ -666,15 +666,14 @@ public final class LabClient {
         print(Map.of("interleaved", text("topic")));
     }
 
-    /** For some seconds, each transaction writes its number to two topics, and renews the key "last" in the second. Every third aborts. */
+    /** Until a file exists, each transaction writes its number to two topics, and renews the key "last" in the second. Every third aborts. */
     private void pair() throws Exception {
         Properties config = probeConfig();
         config.put("transactional.id", "lab-pair");
-        long end = System.nanoTime() + number("seconds", 10) * 1_000_000_000L;
         int count = 0;
         try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(config)) {
             producer.initTransactions();
-            for (; System.nanoTime() < end; count++) {
+            for (; !Files.exists(Path.of(text("until"))); count++) {
                 boolean aborts = count % 3 == 2;
                 byte[] key = ((aborts ? "aborted-" : "") + count).getBytes(StandardCharsets.UTF_8);
                 producer.beginTransaction();

@@ -81,23 +81,17 @@ pub(super) fn changing(scene: &mut Scene) -> Result<()> {
         "create --topic bulk --partitions 1",
         "produce --topic bulk --records 400 --batch-size 16384",
     ])?;
-    let (mut writer, pair) = (
-        scene.node.client_serving()?,
-        "pair --topic plain --second keyed --seconds 25",
-    );
+    let (mut writer, stop) = (scene.node.client_serving()?, here.folder.join("stop"));
+    let pair = format!("pair --topic plain --second keyed --until {}", stop.display());
     std::thread::scope(|scope| {
         let writing = scope.spawn(move || writer.run(&Vec::from_iter(pair.split(' '))));
-        wait_until("transactions are written", Duration::from_secs(20), || {
-            Ok(here
-                .sh("kcat -b $SOURCE -Cqe -t plain | wc -l")?
-                .trim()
-                .parse::<u32>()?
-                > 100)
-        })?;
-        here.capture_slowly("seed.tar")?.end()?.expect(0)?;
-        writing
+        let begun = here.sh("timeout 120 kcat -b $SOURCE -Cq -t plain -c 300");
+        let captured = begun.and_then(|_| here.capture_slowly("seed.tar")?.end()?.expect(0));
+        fs::write(&stop, "")?;
+        let written = writing
             .join()
-            .map_err(|_| anyhow::anyhow!("the producer has panicked"))?
+            .map_err(|_| anyhow::anyhow!("the producer has panicked"))?;
+        written.and(captured)
     })?;
     let keys = |topic: &str| -> Result<BTreeSet<String>> {
         let printed = here
