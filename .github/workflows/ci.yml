@@ -27,6 +27,16 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: sudo apt-get update && sudo apt-get install --yes g++-aarch64-linux-gnu
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: cargo xtask dist
       - uses: actions/upload-artifact@v4
         with:
@@ -46,7 +56,7 @@ jobs:
         with:
           name: linux
           path: target/linux
-      - run: brew install coreutils
+      - run: brew install coreutils python maven node
       # The other tests play a node, which needs Linux.
       - run: cargo test --locked --lib -p kbo-core -p kbo-certs -p kbo-sha256 -p kbo-repository
       - run: "cargo test --locked --lib -p kbo-archive -- system:: store::"

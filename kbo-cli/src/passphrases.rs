@@ -50,8 +50,10 @@ fn receive(pipe: &Path) -> Vec<(PathBuf, Secret)> {
         tracing::debug!(%error, "no passphrases were handed over");
     }
     let parts: Vec<&str> = text.split_terminator('\0').collect();
-    let pairs = parts.chunks_exact(2);
-    pairs.map(|pair| (pair[0].into(), Secret::new(pair[1]))).collect()
+    let pairs = parts.as_chunks().0.iter();
+    pairs
+        .map(|&[file, passphrase]| (file.into(), Secret::new(passphrase)))
+        .collect()
 }
 
 #[cfg(test)]

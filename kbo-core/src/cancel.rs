@@ -31,10 +31,7 @@ impl Cancel {
     /// Raises the urgency by one level.
     pub fn ask(&self) {
         let once_more = |asked: u8| Some(asked.saturating_add(1));
-        let _ = self
-            .0
-            .asked
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, once_more);
+        let _ = self.0.asked.try_update(Ordering::AcqRel, Ordering::Acquire, once_more);
         self.0.risen.notify_waiters();
     }
 

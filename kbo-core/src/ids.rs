@@ -95,7 +95,10 @@ fn parse_stamp(text: &str) -> Option<Timestamp> {
         return None;
     }
     let civil = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%SZ", text).ok()?;
-    civil.to_zoned(TimeZone::UTC).ok().map(|zoned| zoned.timestamp())
+    civil
+        .to_zoned_datetime(TimeZone::UTC)
+        .ok()
+        .map(|zoned| zoned.timestamp())
 }
 
 /// Since 3.7 Kafka accepts any text as a cluster id (`kafka-storage format -t my-cluster`); earlier versions accept
@@ -158,7 +161,9 @@ string_id!(
 );
 
 fn stamp(at: Timestamp) -> String {
-    at.to_zoned(TimeZone::UTC).strftime("%Y%m%dT%H%M%SZ").to_string()
+    at.to_zoned_datetime(TimeZone::UTC)
+        .strftime("%Y%m%dT%H%M%SZ")
+        .to_string()
 }
 
 impl BackupId {

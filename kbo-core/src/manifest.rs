@@ -284,7 +284,7 @@ impl std::str::FromStr for Sha256 {
             return Err(invalid());
         }
         let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             let nibble = |c: u8| (c & 15) + 9 * (c >> 6);
             *byte = nibble(pair[0]) << 4 | nibble(pair[1]);
         }

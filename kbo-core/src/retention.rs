@@ -526,19 +526,19 @@ fn by_number(
     }
     let periods: [(u32, &str, PeriodOf); 4] = [
         (policy.keep_hourly, "hour", |at| {
-            let time = at.to_zoned(TimeZone::UTC);
+            let time = at.to_zoned_datetime(TimeZone::UTC);
             (time.year(), time.day_of_year() * 24 + i16::from(time.hour()))
         }),
         (policy.keep_daily, "day", |at| {
-            let date = at.to_zoned(TimeZone::UTC).date();
+            let date = at.to_zoned_datetime(TimeZone::UTC).date();
             (date.year(), date.day_of_year())
         }),
         (policy.keep_weekly, "week", |at| {
-            let week = at.to_zoned(TimeZone::UTC).date().iso_week_date();
+            let week = at.to_zoned_datetime(TimeZone::UTC).date().iso_week_date();
             (week.year(), i16::from(week.week()))
         }),
         (policy.keep_monthly, "month", |at| {
-            let date = at.to_zoned(TimeZone::UTC).date();
+            let date = at.to_zoned_datetime(TimeZone::UTC).date();
             (date.year(), i16::from(date.month()))
         }),
     ];

@@ -59,7 +59,7 @@ pub(crate) fn of_text(text: &str, file: &Path) -> Result<Config, Error> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     misspelt(names)?;
     let figment = Figment::from(Toml::string(text)).merge(environment());
-    let raw = extracted(&figment).map_err(|error| describe(&error, file))?;
+    let raw = extracted(&figment).map_err(|error| describe(error, &figment, file))?;
     let mut config = checked(&raw, home.as_deref()).map_err(|error| error.of(file.display()))?;
     let second = config.storage.second.iter_mut().map(|second| &mut second.repository);
     for repository in config.storage.repository.iter_mut().chain(second) {
@@ -78,7 +78,8 @@ pub fn repository_at(place: &str) -> Result<Arc<dyn Backend>, Error> {
         return Ok(Arc::new(Directory::new(place)));
     }
     misspelt(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))?;
-    let raw = extracted(&Figment::from(environment())).map_err(|error| describe(&error, Path::new(place)))?;
+    let figment = Figment::from(environment());
+    let raw = extracted(&figment).map_err(|error| describe(error, &figment, Path::new(place)))?;
     let found = bucket(place, &raw.s3, std::env::home_dir().as_deref());
     Ok(Arc::new(Bucket::new(
         &found.map_err(|error| Error::usage(error.to_string()))?,
@@ -104,22 +105,15 @@ pub fn load_for(file: &Path, home: Option<&Path>) -> Result<Config, Error> {
 
 /// Like [`load_for`], with the file as it is written.
 pub(crate) fn load_with_raw(file: &Path, home: Option<&Path>) -> Result<(Config, Raw), Error> {
-    let raw = extracted(&Figment::from(Toml::string(&text(file)?))).map_err(|error| describe(&error, file))?;
+    let figment = Figment::from(Toml::string(&text(file)?));
+    let raw = extracted(&figment).map_err(|error| describe(error, &figment, file))?;
     let config = checked(&raw, home).map_err(|error| error.of(file.display()))?;
     Ok((config, raw))
 }
 
 /// Does what [`Figment::extract`] does, which compiles the reader of each table four times, for types that kbo does not use.
-pub(crate) fn extracted(figment: &Figment) -> Result<Raw, Box<figment::Error>> {
-    Raw::deserialize(&figment.find_value("")?).map_err(|mut error| {
-        // A place inside a list has the source of the list.
-        let mut keys = (0..=error.path.len())
-            .rev()
-            .map(|length| error.path[..length].join("."));
-        error.metadata = keys.find_map(|key| figment.find_metadata(&key)).cloned();
-        error.profile = Some(figment.profile().clone());
-        Box::new(error)
-    })
+pub(crate) fn extracted(figment: &Figment) -> Result<Raw, figment::Error> {
+    Raw::deserialize(&figment.find_value("")?)
 }
 
 fn checked(raw: &Raw, home: Option<&Path>) -> Result<Config, Error> {
@@ -371,10 +365,13 @@ fn nearest<'a>(given: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a 
 }
 
 /// Formats figment's errors with the file or variable and the key.
-fn describe(error: &figment::Error, file: &Path) -> Error {
-    let lines = error.clone().into_iter().map(|error| {
+fn describe(error: figment::Error, figment: &Figment, file: &Path) -> Error {
+    let lines = error.into_iter().map(|error| {
         let key = error.path.join(".");
-        let source = match error.metadata.as_ref().map(|metadata| metadata.name.to_string()) {
+        // A key that is missing has the source of its table.
+        let mut lengths = (0..=error.path.len()).rev();
+        let provider = lengths.find_map(|length| figment.find_metadata(&error.path[..length]));
+        let source = match provider.map(|provider| &provider.name) {
             Some(name) if name.contains("environment") => {
                 format!("environment variable KBO_{}", key.replace('.', "_").to_uppercase())
             }

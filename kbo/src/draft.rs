@@ -387,7 +387,7 @@ impl Draft {
         };
         if let Some(config) = config.flatten() {
             let usual = format!("holds Kafka's properties file, {place}");
-            let usual = Some(usual).filter(|_| !config.value.starts_with('{'));
+            let usual = (!config.value.starts_with('{')).then_some(usual);
             page.line("config", &config.value, config.remark.as_deref().or(usual.as_deref()));
         }
         if let Some(data) = data {

@@ -1,11 +1,12 @@
 #!/bin/bash
 # Tests a package for test suites as its user has it. It runs in a folder with that package, seed.tar and the files of docs/testing.md.
 #   languages.sh python|java|node layer|killed|manual
+# TOOLCHAINS is the folder with their programs.
 set -euo pipefail
 lab=${0%/*}
 checkout=$lab/../.. sources=$lab/../../packaging/languages/$1
 # Without the kbo of the tests, and without Rust.
-PATH=$PWD/venv/bin:/usr/bin
+PATH=$PWD/venv/bin:$TOOLCHAINS:/usr/bin
 export PYTHONDONTWRITEBYTECODE=1
 maven() { mvn --batch-mode -Dkbo.version="$VERSION" "$@"; }
 
@@ -13,7 +14,7 @@ case $1:$2 in
 python:layer)
   python3 -m venv venv
   sh -e install-python.sh
-  pip install --quiet pytest==8.4.2 hatchling==1.33.0 mypy==2.5.0 ruff==0.17.8
+  pip install --quiet pytest==9.2.0 hatchling==1.33.0 mypy==2.5.0 ruff==0.17.8
   (cd "$checkout"; ruff check --no-cache packaging/languages xtask/lab/bench; mypy --cache-dir=/var/cache/lab/mypy)
   cp -r "$sources/tests" .
   printf '[pytest]\nkbo_seed = seed.tar\n' >pytest.ini
@@ -37,12 +38,12 @@ with kbo.branch("seed.tar") as kafka: print(kafka.state_dir); os.kill(os.getpid(
 java:killed)
   echo 'class Killed { public static void main(String[] none) {
     System.out.println(kbo.junit.KafkaBranch.of("seed.tar").stateDir()); Runtime.getRuntime().halt(137); } }' >Killed.java
-  java -cp "$(printf '%s:' ./*.jar ~root/.m2/repository/org/junit/*/*/?.11.4/*.jar)" Killed.java ;;
+  java -cp "$(printf '%s:' ./*.jar ~root/.m2/repository/org/junit/*/*/6.1.3/*.jar)" Killed.java ;;
 node:killed)
   node -e 'require("kbo").branch("seed.tar").then((kafka) => { console.log(kafka.stateDir); process.kill(process.pid, 9); })' ;;
 
 python:manual)
-  pip install --quiet pytest-xdist==3.8.0 confluent-kafka==2.16.1
+  pip install --quiet pytest-xdist==3.9.0 confluent-kafka==2.16.2
   pytest -n 20 test_customers.py ;;
 java:manual)
   mkdir spring

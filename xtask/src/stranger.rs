@@ -57,7 +57,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             }
         }
         if args.keep {
-            lab::open_shell()?;
+            let _ = lab::open_shell()?;
         }
         ensure!(
             failed.is_empty(),

@@ -54,7 +54,7 @@ impl Outgoing {
         match sent.transpose()? {
             Some(piece) => {
                 self.is_over = piece.is_empty();
-                Ok(Some(piece).filter(|_| !self.is_over))
+                Ok((!self.is_over).then_some(piece))
             }
             None if self.is_over => Ok(None),
             None => Err(unread(io::Error::other("the archive has ended early"))),

@@ -295,6 +295,9 @@ pub(crate) fn verify(report: &ArchiveReport, files: &[FileRecord], mut bytes: &[
         ..record(bytes, report)
     };
     let mut entries = files.iter().cloned().map(Ok);
-    let findings = kbo_archive::reader::verify_archive(&record, &mut entries, &mut bytes, &|_| {}, &|| false).unwrap();
-    findings.iter().map(ToString::to_string).collect()
+    match kbo_archive::reader::verify_archive(&record, &mut entries, &mut bytes, &|_| {}, &|| false) {
+        // The reader stops at the size that the manifest declares.
+        Err(kbo_archive::Error::Damaged(what)) => vec![what],
+        findings => findings.unwrap().iter().map(ToString::to_string).collect(),
+    }
 }

@@ -185,7 +185,10 @@ pub(crate) fn node_dirs(root: &Path) -> [PathBuf; 5] {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, content).unwrap();
         let at: Timestamp = "2026-11-22T02:59:58.123456789Z".parse().unwrap();
-        fs::File::open(&file).unwrap().set_modified(at.into()).unwrap();
+        fs::File::open(&file)
+            .unwrap()
+            .set_modified(at.try_into().unwrap())
+            .unwrap();
     }
     dirs
 }

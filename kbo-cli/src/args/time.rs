@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use jiff::civil::{self, DateTime};
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 use kbo::types::Until;
 use kbo::{Error, Outcome};
 
@@ -64,7 +64,7 @@ enum Reading {
 impl Time {
     /// `zone` is the machine's, if that is known.
     fn parse(text: &str, now: Timestamp, zone: Option<&TimeZone>) -> Result<Self, &'static str> {
-        let read = |zone: &TimeZone| Reading::of(text.trim(), &now.to_zoned(zone.clone())).ok_or(EXAMPLES);
+        let read = |zone: &TimeZone| Reading::of(text.trim(), &now.to_zoned_datetime(zone.clone())).ok_or(EXAMPLES);
         let reading = read(&TimeZone::UTC)?;
         let local = match (&reading, zone) {
             (Reading::Absolute(_) | Reading::Ago(_), _) => Local::Same,
@@ -114,15 +114,15 @@ const EXAMPLES: &str =
     "write a time such as 2026-11-22T03:00:00Z, \"2026-11-22 04:00 +01:00\", \"10 min ago\" or @1795316400";
 
 impl Reading {
-    fn of(text: &str, now: &Zoned) -> Option<Self> {
-        let in_zone = |time: DateTime| Some(time.to_zoned(now.time_zone().clone()).ok()?.timestamp());
+    fn of(text: &str, now: &ZonedDateTime) -> Option<Self> {
+        let in_zone = |time: DateTime| Some(time.to_zoned_datetime(now.time_zone().clone()).ok()?.timestamp());
         if let Some(seconds) = text.strip_prefix('@') {
             return Timestamp::from_second(seconds.parse().ok()?).ok().map(Self::Absolute);
         }
         let iso = iso_8601(text);
         if let Ok(at) = iso
             .parse()
-            .or_else(|_| iso.parse().map(|zoned: Zoned| zoned.timestamp()))
+            .or_else(|_| iso.parse().map(|zoned: ZonedDateTime| zoned.timestamp()))
         {
             return Some(Self::Absolute(at));
         }

@@ -34,7 +34,7 @@ pub(super) fn warn(context: &Context, name: Option<&ScheduleName>) {
 
 /// Formats a time in the time zone of this machine.
 pub(super) fn local(at: Timestamp) -> String {
-    let at = at.to_zoned(TimeZone::system());
+    let at = at.to_zoned_datetime(TimeZone::system());
     at.strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
 }
 

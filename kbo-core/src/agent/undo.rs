@@ -242,6 +242,7 @@ pub(super) async fn carry_out(
 }
 
 /// The first half of an undo: stops a container that is on trial, and swaps its data back.
+#[expect(clippy::result_large_err, reason = "it is returned once in an undo")]
 pub(super) async fn return_data(
     node: &dyn Host,
     leases: &mut Leases,
@@ -294,6 +295,7 @@ pub(super) fn awaits_controllers(node: &dyn Host, duty: &Duty) -> bool {
 }
 
 /// Waits until the other nodes have had the time to swap back too, and no controller is known to run on restored data.
+#[expect(clippy::result_large_err, reason = "it is returned once in an undo")]
 async fn settle(
     leases: &Leases,
     duty: &Duty,

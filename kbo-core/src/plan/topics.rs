@@ -245,7 +245,7 @@ impl Plan {
     pub(crate) fn restore_topics(run: RunId, topics: PlannedTopics, cluster: &Cluster, prior: &Prior) -> Self {
         let holders = work::nodes(cluster, |node| !topics.staged_on(&node.name).is_empty());
         let mut work = Work::swap_partitions(&holders, cluster, prior).restarting(prior, |_| !holders.is_empty());
-        work.topics = Some(&topics).filter(|_| !holders.is_empty());
+        work.topics = (!holders.is_empty()).then_some(&topics);
         let plan = Self::of(run, &work);
         Self {
             topics: Some(topics),

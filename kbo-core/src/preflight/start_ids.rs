@@ -29,7 +29,9 @@ impl ScriptIds {
     /// set the variables itself.
     fn of(container: &ContainerFacts, changes: &[Difference]) -> Option<Self> {
         // A pod has variables that its definition does not show.
-        let config = Some(&container.definition["Config"]).filter(|_| container.definition["Pod"].is_null())?;
+        let config = container.definition["Pod"]
+            .is_null()
+            .then_some(&container.definition["Config"])?;
         let change = |what: &str| changes.iter().find(|change| change.what == what);
         let repository = |image: &str| image.rsplit_once(':').map_or(image, |(name, _)| name).to_owned();
         if change("image").is_some_and(|image| repository(&image.wanted) != repository(&image.actual)) {

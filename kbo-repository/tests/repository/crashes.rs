@@ -24,7 +24,7 @@ async fn a_backup_that_fails_at_any_write_is_not_there_and_harms_nothing() {
             Access::List | Access::Read => Ok(()),
             // From the n-th change on, as on a disk that is full or gone.
             Access::Write | Access::Remove => {
-                let left = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                let left = left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
                 left.map(drop).map_err(|_| io::ErrorKind::StorageFull.into())
             }
         });
@@ -68,7 +68,7 @@ async fn whatever_changes_a_repository_loses_no_backup_if_the_disk_fails() {
             let failing = watched(&scene, move |access, _| match access {
                 Access::List | Access::Read => Ok(()),
                 Access::Write | Access::Remove => {
-                    let left = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+                    let left = left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
                     left.map(drop).map_err(|_| io::ErrorKind::StorageFull.into())
                 }
             });

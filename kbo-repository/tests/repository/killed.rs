@@ -63,7 +63,7 @@ async fn dies(order: &str) {
         let is_change = matches!(access, Access::Write | Access::Remove);
         if is_change
             && left
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                 .is_err()
         {
             kill_process(getpid(), Signal::KILL)?;

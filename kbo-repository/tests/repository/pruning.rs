@@ -185,7 +185,7 @@ async fn a_full_disk_can_be_pruned() {
     let backend = watched(&scene, move |access, _| match access {
         Access::List | Access::Read => Ok(()),
         Access::Write => {
-            let room = room.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(1));
+            let room = room.try_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(1));
             room.map(drop).map_err(|_| io::ErrorKind::StorageFull.into())
         }
         Access::Remove => {

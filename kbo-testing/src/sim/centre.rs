@@ -319,6 +319,7 @@ async fn pin(orchestrator: &Orchestrator) -> Ended {
 }
 
 /// Recovers dead runs. Returns the messages that need the attention of a person.
+#[expect(clippy::result_large_err, reason = "it is returned once in a command")]
 async fn undo_the_dead(orchestrator: &Orchestrator) -> Result<Vec<String>, Ended> {
     match orchestrator.needs_recovery().await {
         Ok(false) => {

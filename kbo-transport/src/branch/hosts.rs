@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bollard::models::ContainerInspectResponse;
+use bollard::query_parameters::InspectImageOptions;
 use kbo_archive::topics::Blueprint;
 use kbo_core::cancel::Cancel;
 use kbo_core::manifest::Manifest;
@@ -70,7 +71,11 @@ impl Hosts {
     /// Pulls an image unless the engine has it, and returns its id: a tag may move while a host runs.
     pub async fn pull(&self, image: &str) -> Result<String, NodeError> {
         self.engine.pull(image).await?;
-        let found = self.engine.docker.inspect_image(image).await;
+        let found = self
+            .engine
+            .docker
+            .inspect_image(image, None::<InspectImageOptions>)
+            .await;
         let found = found.map_err(|error| self.engine.error(&format!("inspect the image {image}"), &error))?;
         Ok(found.id.unwrap_or_else(|| image.to_owned()))
     }

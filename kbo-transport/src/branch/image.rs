@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bollard::errors::Error;
 use bollard::models::ContainerConfig;
 use bollard::query_parameters::{
-    CommitContainerOptions, DownloadFromContainerOptions, ListImagesOptions, LogsOptions, RemoveImageOptions,
-    TagImageOptions, UploadToContainerOptions,
+    CommitContainerOptions, DownloadFromContainerOptions, InspectImageOptions, ListImagesOptions, LogsOptions,
+    RemoveImageOptions, TagImageOptions, UploadToContainerOptions,
 };
 use futures_util::TryStreamExt;
 use kbo_core::cancel::{Cancel, Urgency};
@@ -113,7 +113,7 @@ impl Hosts {
 
     /// Refuses the tag of an image that kbo has not made. A broker's next container might start with the new image's data and settings.
     pub async fn check_tag(&self, tag: &str) -> Result<(), NodeError> {
-        let variables = match self.engine.docker.inspect_image(tag).await {
+        let variables = match self.engine.docker.inspect_image(tag, None::<InspectImageOptions>).await {
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => return Ok(()),
             Err(error) => return Err(self.engine.error(&format!("look for the image {tag}"), &error)),
             Ok(found) => found.config.and_then(|config| config.env).unwrap_or_default(),
@@ -140,7 +140,7 @@ impl Hosts {
             format!("{host}{LAYER}"),
             self.engine.docker.clone().with_timeout(COPYING),
         );
-        let found = docker.inspect_image(base).await;
+        let found = docker.inspect_image(base, None::<InspectImageOptions>).await;
         let found = found.map_err(|error| self.engine.error(&format!("inspect the image {base}"), &error))?;
         let config = found.config.unwrap_or_default();
         let mut body = json!({ "Image": base, "Env": variables });

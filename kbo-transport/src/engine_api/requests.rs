@@ -1,5 +1,5 @@
-//! What the client library does not do for a request: it drops the API version from the path, returns no unparsed document, and refuses a
-//! whole answer for one word that it does not know.
+//! What the client library does not do for a request: it returns no unparsed document, and refuses a whole answer for one word that it
+//! does not know.
 
 use bollard::Docker;
 use bollard::errors::Error;
@@ -10,25 +10,15 @@ use serde_json::{Value, json};
 /// Podman serves its own API, which tells more than Docker's, under every version from this one on.
 const LIBPOD: &str = "/v4.0.0/libpod";
 
-/// Agrees on a version of the API, and has every request ask for it. Without one, an engine answers in its newest.
-pub(crate) async fn negotiated(docker: Docker) -> Result<Docker, Error> {
-    let docker = docker.negotiate_version().await?;
-    let version = version(&docker);
-    Ok(with_paths(docker, move |path| match path.starts_with(&version) {
-        true => path.to_owned(),
-        false => format!("{version}{path}"),
-    }))
-}
-
 fn version(docker: &Docker) -> String {
     let agreed = docker.client_version();
     format!("/v{}.{}", agreed.major_version, agreed.minor_version)
 }
 
-fn with_paths(docker: Docker, change: impl Fn(&str) -> String + Send + Sync + 'static) -> Docker {
+fn redirected(docker: Docker, path: String) -> Docker {
     docker.with_request_modifier(move |mut request| {
         let mut parts = request.uri().clone().into_parts();
-        parts.path_and_query = parts.path_and_query.and_then(|path| change(path.as_str()).parse().ok());
+        parts.path_and_query = path.parse().ok();
         if let Ok(uri) = parts.try_into() {
             *request.uri_mut() = uri;
         }
@@ -53,12 +43,12 @@ pub(super) async fn of_podman(docker: &Docker, path: &str) -> Result<Value, Erro
 
 /// The library returns unparsed bytes only for downloads, so this redirects one.
 async fn download<T: DeserializeOwned>(docker: &Docker, path: String) -> Result<T, Error> {
-    let redirected = with_paths(docker.clone(), move |_| path.clone());
+    let redirected = redirected(docker.clone(), path);
     let bytes: Vec<_> = redirected.export_container("-").try_collect().await?;
     Ok(serde_json::from_slice(&bytes.concat())?)
 }
 
-/// Parses a document without the words that the library does not know, such as Podman's state `stopped`, or a new type of mount.
+/// Parses a document without the words that the library does not know, such as Podman's state `initialized`, or a new type of mount.
 pub(super) fn leniently<T: DeserializeOwned>(mut document: Value) -> Result<T, Error> {
     let is_refused = |part: Value| {
         let parsed = serde_json::from_value::<T>(part);
@@ -114,7 +104,7 @@ mod tests {
         let answer = json!({
             "ApiVersion": "1.44",
             "Name": "/kafka",
-            "State": { "Status": "stopped", "Running": false },
+            "State": { "Status": "initialized", "Running": false },
             "HostConfig": { "Mounts": [{ "Type": "hologram", "Target": "/h" }, { "Type": "bind", "Target": "/b" }] },
         });
         let engine = std::thread::spawn(move || {
@@ -133,7 +123,7 @@ mod tests {
             [(); 3].map(serve)
         });
         let docker = Docker::connect_with_unix(socket.to_str().unwrap(), 60, bollard::API_DEFAULT_VERSION);
-        let docker = negotiated(docker.unwrap()).await.unwrap();
+        let docker = docker.unwrap().negotiate_version().await.unwrap();
         docker.ping().await.unwrap();
         let found = containers::inspect(&docker, "kafka").await.unwrap();
         assert_eq!(

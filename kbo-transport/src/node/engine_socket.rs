@@ -8,8 +8,8 @@ use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum as Status, HostConfig};
 use bollard::query_parameters::{
-    KillContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions, StartContainerOptions,
-    StatsOptions, StopContainerOptions, WaitContainerOptions,
+    InspectImageOptions, KillContainerOptions, LogsOptions, RemoveContainerOptions, RenameContainerOptions,
+    StartContainerOptions, StatsOptions, StopContainerOptions, WaitContainerOptions,
 };
 use futures_util::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
@@ -22,7 +22,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::engine::{Engine, Inspected};
-use crate::engine_api::{chain, containers, extent, files, io_kind, layer, requests, volumes};
+use crate::engine_api::{chain, containers, extent, files, io_kind, layer, volumes};
 
 /// Path of the engine's socket in a helper container. Docker cannot copy into one that has a mount behind a link such as /var/run.
 pub(crate) const IN_HELPER: &str = "/kbo/engine.sock";
@@ -62,7 +62,7 @@ impl EngineSocket {
         self.client
             .get_or_try_init(|| async {
                 let docker = Docker::connect_with_unix(&self.path, REQUEST.as_secs(), bollard::API_DEFAULT_VERSION)?;
-                requests::negotiated(docker).await
+                docker.negotiate_version().await
             })
             .await
             .map_err(|error| self.failed("talk to it", &error))
@@ -313,7 +313,12 @@ impl Engine for EngineSocket {
     }
 
     async fn image(&self, image: &str) -> Result<Option<Value>, NodeError> {
-        match self.client().await?.inspect_image(image_name(image)?).await {
+        match self
+            .client()
+            .await?
+            .inspect_image(image_name(image)?, None::<InspectImageOptions>)
+            .await
+        {
             Ok(response) => Ok(Some(serde_json::to_value(response.config).unwrap_or_default())),
             Err(BollardError::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
             Err(error) => Err(self.failed(&format!("inspect the image {image}"), &error)),
@@ -405,7 +410,9 @@ impl EngineSocket {
     async fn start_now(&self, container: &str) -> Result<(), NodeError> {
         let client = self.client().await?;
         let started = client.start_container(container, None::<StartContainerOptions>).await;
-        started.map_err(|error| self.failed(&format!("start {container}"), &error))
+        started
+            .map(drop)
+            .map_err(|error| self.failed(&format!("start {container}"), &error))
     }
 
     async fn to_its_end(&self, container: &str) -> Result<(i64, String), NodeError> {
@@ -473,7 +480,9 @@ fn inspected(response: ContainerInspectResponse) -> Inspected {
         Some(Status::RUNNING | Status::STOPPING) => ContainerState::Running,
         Some(Status::RESTARTING) => ContainerState::Restarting,
         Some(Status::PAUSED) => ContainerState::Paused,
-        Some(Status::CREATED | Status::EXITED | Status::DEAD | Status::REMOVING) => ContainerState::Stopped,
+        Some(Status::CREATED | Status::EXITED | Status::STOPPED | Status::DEAD | Status::REMOVING) => {
+            ContainerState::Stopped
+        }
         // Some engines report no status, or one that Docker does not have, but do report whether the container is running.
         Some(Status::EMPTY) | None => match response.state.as_ref().and_then(|state| state.running) {
             Some(true) => ContainerState::Running,

@@ -63,7 +63,7 @@ fn cause(log: &str) -> Option<String> {
                 (error, root) = (Some(line), None);
             }
         } else if let Some(inner) = line.strip_prefix("Caused by: ") {
-            root = Some(inner).filter(|_| is_fatal).or(root);
+            root = is_fatal.then_some(inner).or(root);
         } else if line.starts_with("Exception in thread") || (is_fatal && is_exception(line)) {
             (error, root, is_fatal) = (Some(line), None, true);
         } else if is_fatal {

@@ -58,7 +58,7 @@ impl Freezer {
         let root = roots.iter().find_map(|root| {
             let is_unified = |root: &PathBuf| root.join("cgroup.controllers").exists();
             // systemd gives its units no cgroups in the freezer of v1. In its hybrid layout they have some in v2.
-            let hybrid = Some(root.join("unified")).filter(|_| of_service.is_some());
+            let hybrid = of_service.is_some().then(|| root.join("unified"));
             let alone = Some(root.join("freezer")).filter(|dir| of_service.is_none() && dir.is_dir());
             let unified = [root.clone()].into_iter().chain(hybrid).find(is_unified);
             let unified = unified.map(|root| (root, Version::Two));

@@ -218,7 +218,11 @@ impl LocalNode {
         if let Some(pod) = &self.pod {
             return pod.tenure().await;
         }
-        let time = |text: &str| text.parse::<Timestamp>().ok().map(SystemTime::from);
+        let time = |text: &str| {
+            text.parse::<Timestamp>()
+                .ok()
+                .and_then(|time| SystemTime::try_from(time).ok())
+        };
         let run = container.facts.incarnation.as_ref().filter(|run| run.has_run())?;
         let unit_files = container.facts.definition["Service"]["Files"].as_object();
         let from = match unit_files {

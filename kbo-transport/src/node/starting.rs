@@ -3,7 +3,7 @@
 //! is.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use kbo_archive::recovery;
@@ -54,11 +54,12 @@ impl LocalNode {
     async fn loaded(&self) -> Result<(u64, u64), NodeError> {
         let now = self.look().await?;
         let started = now.incarnation.filter(|_| now.state.is_up());
-        let Some(since) = started.and_then(|incarnation| incarnation.started.parse::<Timestamp>().ok()) else {
+        let since = started.and_then(|incarnation| incarnation.started.parse::<Timestamp>().ok());
+        let Some(Ok(since)) = since.map(SystemTime::try_from) else {
             return Ok((0, 0));
         };
         let dirs = self.spec.dirs_of(&[Dataset::Data]);
-        blocking(move || Ok::<_, NodeError>(recovery::loaded(&dirs, since.into()))).await
+        blocking(move || Ok::<_, NodeError>(recovery::loaded(&dirs, since))).await
     }
 }
 

@@ -136,6 +136,6 @@ async fn examine(kubectl: &Kubectl, pod: &PodObject, container: &Value) -> Resul
     judge::identify(&mut node, &metas);
     // The configuration belongs to the chart.
     (node.config, node.properties) = (None, None);
-    node.container_in_pod = Some(text(&container["name"]).to_owned()).filter(|_| pod.containers().count() > 1);
+    node.container_in_pod = (pod.containers().count() > 1).then(|| text(&container["name"]).to_owned());
     Ok(Ok(node))
 }

@@ -267,7 +267,7 @@ fn node(place: &Site, found: &DiscoveredNode, is_docker: bool) -> DraftNode {
     };
     let mut drafted = DraftNode::new(&found.name, node.role, data);
     (drafted.host, drafted.access) = (host, access);
-    drafted.container = Some(node.container.clone()).filter(|_| node.service.is_none());
+    drafted.container = node.service.is_none().then(|| node.container.clone());
     if let Site::Namespace(_) = place {
         drafted.pod = std::mem::replace(&mut drafted.container, node.container_in_pod.clone());
     }

@@ -271,7 +271,7 @@ impl RunHooks {
         rehearsal.findings = reasons::bounded(rehearsal.findings);
         let mut record = self.record(drilled.outcome(), drilled.verdict(), None);
         (record.id, record.good) = (Some(drilled.id.clone()), rehearsal.has_passed());
-        record.rehearsal = Some(rehearsal).filter(|_| !drilled.blames_image);
+        record.rehearsal = (!drilled.blames_image).then_some(rehearsal);
         self.finish(record, None).await
     }
 

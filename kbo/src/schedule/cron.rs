@@ -292,7 +292,7 @@ mod tests {
 
     /// Whether the table includes this minute, according to crontab(5).
     fn matches(cron: &Cron, at: Timestamp) -> bool {
-        let at = at.to_zoned(TimeZone::UTC);
+        let at = at.to_zoned_datetime(TimeZone::UTC);
         let has = |field: &Field, value: i8| field.values.contains(&u8::try_from(value).unwrap());
         let (day, weekday) = (
             has(&cron.day, at.day()),

@@ -149,7 +149,7 @@ fn parse_elapse(text: &str) -> Option<Elapse> {
         if let Some(time) = value.strip_suffix(" UTC").and_then(|value| value.split_once(' ')) {
             let seconds = time.1.get(..19)?;
             let civil = DateTime::strptime("%Y-%m-%d %H:%M:%S", seconds).ok()?;
-            found = Some(Elapse::At(civil.to_zoned(TimeZone::UTC).ok()?.timestamp()));
+            found = Some(Elapse::At(civil.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp()));
         }
     }
     found

@@ -1,15 +1,15 @@
 # Tests kbo on an emulated ARM64 machine with Debian's kernel, Docker and Kafka.
 #   arm64.sh KBO_OF_THIS_MACHINE KAFKA_JARS
-. "${0%/*}/toolchain.sh"
 target=aarch64-unknown-linux-gnu work=$LAB_FILES/arm64
+. "${0%/*}/toolchain.sh"
 mkdir -p "$work/tests"
 
 echo '== arm64: build'
 export CC=aarch64-linux-gnu-gcc CXX=aarch64-linux-gnu-g++ CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 # With the same packages and features, the program and the tests share their libraries.
-cargo build --locked --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
+cargo build --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
   --package=kbo-{cli,sha256,archive,transport} --bin kbo --test files >"$work/built"
-cargo test --locked --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
+cargo test --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
   --package=kbo-{cli,sha256,archive,transport} --lib --no-run >>"$work/built"
 jq -r 'select(.profile.test) | .executable + " " + .target.name' "$work/built" |
   while read -r file name; do cp "$file" "$work/tests/${name/_/-}"; done

@@ -1,6 +1,7 @@
 # Lints and links kbo for Apple Silicon. Zig brings the headers and the linker, in place of Apple's SDK.
+target=aarch64-apple-darwin
 . "${0%/*}/toolchain.sh"
-target=aarch64-apple-darwin zig=$cache/zig
+zig=$cache/zig
 actionlint .github/workflows/*.yml
 
 [ -x $zig/bin/cargo-zigbuild ] || { python3 -m venv $zig && $zig/bin/pip install --quiet ziglang==0.17.1 cargo-zigbuild==0.24.1; }
@@ -11,9 +12,9 @@ wrap c++ 'c++ -target aarch64-macos.13.0 -fno-sanitize=undefined'
 wrap ar ar
 export PATH=$zig/bin:$PATH CC=$zig/cc CXX=$zig/c++ AR=$zig/ar ZIG_GLOBAL_CACHE_DIR=$zig/cache XDG_CACHE_HOME=$zig/cache
 
-cargo-zigbuild clippy --locked --target $target --keep-going -p kbo-cli -p xtask -- -D warnings
+cargo-zigbuild clippy --locked --ignore-rust-version --target $target --keep-going -p kbo-cli -p xtask -- -D warnings
 # The tests that the workflow runs on a Mac.
-cargo-zigbuild check --locked --target $target --keep-going --profile test --lib --package=kbo-{core,certs,sha256,repository,archive}
+cargo-zigbuild check --locked --ignore-rust-version --target $target --keep-going --profile test --lib --package=kbo-{core,certs,sha256,repository,archive}
 
 # FRAMEWORK CRATE: the linker only needs the names that a framework exports, and its crate declares them.
 stub() {
@@ -31,6 +32,6 @@ END
 }
 stub Security security-framework-sys
 stub CoreFoundation core-foundation-sys
-cargo-zigbuild rustc --locked --target $target -p kbo-cli --bin kbo -- -L framework=$zig/frameworks
+cargo-zigbuild rustc --locked --ignore-rust-version --target $target -p kbo-cli --bin kbo -- -L framework=$zig/frameworks
 # The beginning of a Mach-O file for ARM64.
 [ "$(od -An -tx4 -N8 "$CARGO_TARGET_DIR/$target/debug/kbo")" = ' feedfacf 0100000c' ]

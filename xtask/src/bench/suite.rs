@@ -19,7 +19,7 @@ pub(super) fn measure(table: &mut Table, tests: u32, pairs: usize) -> Result<()>
     node.docker(&["tag", &node.image, IMAGE])?;
     let (folder, python) = (
         node.dir()?,
-        lab::python(&["confluent_kafka", "testcontainers", "pytest"])?,
+        lab::python_for_the_wheel(&["confluent_kafka", "testcontainers", "pytest"])?,
     );
     let programs = crate::dist::programs_with(&crate::test::kbo_for_benchmarks()?, &folder)?;
     let wheels = languages::package("python", &programs, &folder)?;

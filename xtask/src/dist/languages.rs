@@ -9,18 +9,17 @@ use anyhow::{Result, ensure};
 use super::{emptied, output, script};
 use crate::lab;
 
-/// Each language, with the program that builds its package and Debian's package of that program.
-pub(crate) const LANGUAGES: [(&str, (&str, &str)); 3] = [
-    ("python", ("python3", "python3-venv")),
-    ("java", ("mvn", "maven")),
-    ("node", ("npm", "npm")),
-];
+/// Each language, with the program that builds its package.
+pub(crate) const LANGUAGES: [(&str, &str); 3] = [("python", "python3"), ("java", "mvn"), ("node", "npm")];
 
 /// Writes the packages of one language into `folder`, and returns them.
 pub(crate) fn package(language: &str, programs: &Path, folder: &Path) -> Result<Vec<PathBuf>> {
     let stage = emptied(folder.join(format!("stage-{language}")))?;
     let (work, out) = (emptied(stage.join("work"))?, emptied(stage.join("out"))?);
     let mut build = script("packaging/languages/build.sh", &work)?;
+    if lab::is_inside() {
+        build.env("PATH", format!("{}:/usr/bin", lab::toolchains()?.display()));
+    }
     output(build.arg(language).env("PROGRAMS", programs).env("OUT", &out))?;
     let mut packages = vec![];
     for entry in fs::read_dir(out)? {
@@ -34,11 +33,14 @@ pub(crate) fn package(language: &str, programs: &Path, folder: &Path) -> Result<
     Ok(packages)
 }
 
-fn provide(tool: (&str, &str)) -> Result<()> {
-    lab::install(&[tool])?;
+fn provide(tool: &str) -> Result<()> {
+    if lab::is_inside() {
+        return lab::toolchains().map(drop);
+    }
+    ensure!(lab::present(tool), "{tool} is not installed");
     // Debian's Python comes without it.
     let has_pip = || output(Command::new("python3").args(["-c", "import ensurepip"])).is_ok();
-    ensure!(tool.0 != "python3" || has_pip(), "install {}", tool.1);
+    ensure!(tool != "python3" || has_pip(), "install python3-venv");
     Ok(())
 }
 

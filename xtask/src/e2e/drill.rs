@@ -127,7 +127,9 @@ fn unserved(world: &mut World) -> Result<()> {
     let last = entries.len() - 8;
     let position = entries[last + 4..].to_vec();
     entries
-        .chunks_exact_mut(8)
+        .as_chunks_mut::<8>()
+        .0
+        .iter_mut()
         .for_each(|entry| entry[4..].copy_from_slice(&position));
     let aborted = replica(world, &broker, "transactional-0")?.join("00000000000000000000.txnindex");
     let whole = fs::read(&aborted)?;

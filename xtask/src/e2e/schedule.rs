@@ -53,7 +53,7 @@ fn by_cron(world: &mut World) -> Result<()> {
         let is_ours = run["schedule"] == NAME;
         // The hook comes after the record of the run and after the metrics.
         let has_told = fs::read(&marker).is_ok_and(|told| serde_json::from_slice::<Value>(&told).is_ok());
-        Ok(Some(shown).filter(|_| is_ours && (has_told || run["outcome"] != "done")))
+        Ok((is_ours && (has_told || run["outcome"] != "done")).then_some(shown))
     });
     let removed = kbo.run(&["schedule", "remove", NAME])?;
     let shown = outcome?;

@@ -31,6 +31,7 @@ mod single;
 mod ssh_cluster;
 mod stack;
 mod state;
+mod toolchains;
 mod vm;
 
 use std::ffi::OsString;
@@ -55,12 +56,13 @@ pub use node::Lab;
 pub use packages::install;
 pub(crate) use packages::present;
 pub(crate) use paths::{files, workspace};
-pub(crate) use python::python;
+pub(crate) use python::{python, python_for_the_wheel};
 pub(crate) use sandbox::{enter, is_inside, on_the_host, require as possible, shell as open_shell};
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::{Single, hosts_of_branches};
 pub(crate) use stack::{applications, stack_programs, tiered_storage};
+pub(crate) use toolchains::toolchains;
 pub(crate) use vm::sent_to_vms;
 
 /// Domain of the host names of all nodes.

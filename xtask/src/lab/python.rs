@@ -1,6 +1,6 @@
 //! The lab's programs in Python. Their packages are installed on first use, into an environment of their own.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
@@ -9,9 +9,9 @@ use super::shell::Cmd;
 
 /// Modules, each with the package that has it.
 const PACKAGES: [(&str, &str); 4] = [
-    ("pytest", "pytest==8.4.2"),
-    ("confluent_kafka", "confluent-kafka==2.16.1"),
-    ("testcontainers", "testcontainers==4.15.0"),
+    ("pytest", "pytest==9.2.0"),
+    ("confluent_kafka", "confluent-kafka==2.16.2"),
+    ("testcontainers", "testcontainers==4.16.0"),
     // Its module for Kafka imports this without asking for it.
     ("testcontainers", "packaging"),
 ];
@@ -21,10 +21,19 @@ pub(super) fn librdkafka_client() -> Result<Cmd> {
     Ok(Cmd::new(python(&["confluent_kafka"])?).arg(paths::source("librdkafka_client.py")?))
 }
 
-/// Returns a Python that has these modules.
+/// Returns Debian's Python with these modules.
 pub(crate) fn python(modules: &[&str]) -> Result<PathBuf> {
+    environment("python", Path::new("python3"), modules)
+}
+
+/// Returns a Python with these modules that is new enough for kbo's wheel.
+pub(crate) fn python_for_the_wheel(modules: &[&str]) -> Result<PathBuf> {
+    environment("python-for-the-wheel", &super::toolchains()?.join("python3"), modules)
+}
+
+fn environment(name: &str, base: &Path, modules: &[&str]) -> Result<PathBuf> {
     let _installing = paths::lock()?;
-    let made = paths::cache_dir()?.join("python");
+    let made = paths::cache_dir()?.join(name);
     let python = made.join("bin/python");
     if Cmd::new(&python)
         .args(["-c", &format!("import {}", modules.join(", "))])
@@ -33,7 +42,7 @@ pub(crate) fn python(modules: &[&str]) -> Result<PathBuf> {
         return Ok(python);
     }
     crate::say(&format!("lab: installing {}", modules.join(" and ")));
-    Cmd::new("python3")
+    Cmd::new(base)
         .args(["-m", "venv"])
         .arg(&made)
         .run()

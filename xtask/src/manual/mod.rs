@@ -95,7 +95,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 machine.name
             ));
             std::mem::forget(machine);
-            lab::open_shell()?;
+            let _ = lab::open_shell()?;
         }
         played.map(|()| ExitCode::SUCCESS)
     })

@@ -243,7 +243,7 @@ impl<'ast> Visit<'ast> for Editor {
             let guard = New(format!(" if !{}", switch(*number)));
             self.edit(pattern.clone(), vec![Old(pattern), guard]);
         }
-        if let Some((_, guard)) = &arm.guard {
+        if let syn::Pat::Guard(syn::PatGuard { guard, .. }) = &arm.pat {
             let wanted = self.take(Genre::MatchArmGuard, guard.span());
             if !wanted.is_empty() && !has_let(guard) {
                 let other = |(number, value): (usize, String)| (number, vec![New(value)]);

@@ -258,7 +258,7 @@ pub(crate) fn keep_written(place: &Place, run: &RunId) -> Result<(), Error> {
             let path = work.path(&tail.folder).join(&tail.name);
             let copied = File::create_new(&path).and_then(|mut copy| {
                 io::copy(content, &mut copy)?;
-                copy.set_modified(tail.mtime.into())?;
+                copy.set_modified(tail.mtime.try_into().map_err(io::Error::other)?)?;
                 copy.sync_all()
             });
             copied.at("write", &path)

@@ -42,6 +42,7 @@ const EMPTY_FOR_GOOD: Duration = Duration::from_secs(10);
 
 impl Orchestrator {
     /// Checks the quorum once by asking all `controllers`. It is operational if `wanted` of them keep up.
+    #[expect(clippy::result_large_err, reason = "each call waits for the network")]
     pub(super) async fn quorum_now(&self, controllers: &[&Node], wanted: usize) -> Result<(), Unready> {
         let asked = controllers
             .iter()
@@ -98,6 +99,7 @@ impl Orchestrator {
     }
 
     /// Checks the quorum of all `controllers` after any election that is under way. On a busy machine, the start of the agents can cause one.
+    #[expect(clippy::result_large_err, reason = "each call waits for the network")]
     pub(super) async fn quorum_after_election(&self, controllers: &[&Node]) -> Result<(), Unready> {
         let mut looked = self.quorum_now(controllers, controllers.len()).await;
         if looked.as_ref().is_err_and(|unready| unready.elects) {

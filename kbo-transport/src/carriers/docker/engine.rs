@@ -7,7 +7,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::DockerSettings;
-use crate::engine_api::{chain, io_kind, requests, sockets};
+use crate::engine_api::{chain, io_kind, sockets};
 
 /// Connects to the engine and negotiates the API version.
 pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeError> {
@@ -24,7 +24,8 @@ pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeErr
         ));
     };
     let docker = docker.map_err(|error| explain(host, "connect", &error))?;
-    requests::negotiated(docker)
+    docker
+        .negotiate_version()
         .await
         .map_err(|error| explain(host, "connect", &error))
 }

@@ -8,7 +8,7 @@ use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, HealthConfig, HostConfig,
     HostConfigCgroupnsModeEnum, HostConfigLogConfig, Mount, MountType, RestartPolicy, RestartPolicyNameEnum,
 };
-use bollard::query_parameters::CreateImageOptions;
+use bollard::query_parameters::{CreateImageOptions, InspectImageOptions};
 use futures_util::TryStreamExt;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
@@ -164,7 +164,7 @@ pub(super) async fn create(
     let is_gone = async |image: &Option<String>| {
         let Some(image) = image else { return true };
         matches!(
-            docker.inspect_image(image).await,
+            docker.inspect_image(image, None::<InspectImageOptions>).await,
             Err(Error::DockerResponseServerError { status_code: 404, .. })
         )
     };

@@ -59,7 +59,7 @@ impl LocalProgram {
             let modified: Timestamp = found.modification_time?.parse().ok()?;
             Some(
                 u64::try_from(found.size) == Ok(self.meta.len())
-                    && self.meta.modified().ok()? == SystemTime::from(modified),
+                    && self.meta.modified().ok()? == SystemTime::try_from(modified).ok()?,
             )
         });
         if is_same == Some(true) {

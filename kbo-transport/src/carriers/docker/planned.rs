@@ -8,6 +8,7 @@ use bollard::errors::Error;
 use bollard::models::{
     ContainerInspectResponse, EndpointSettings, HostConfig, MountPoint, MountType, NetworkSettings, VolumeCreateRequest,
 };
+use bollard::query_parameters::InspectImageOptions;
 use kbo_core::container::Body;
 use kbo_core::ports::node::NodeError;
 
@@ -19,7 +20,7 @@ use crate::engine_api::{containers, extent};
 /// Pulls an image, unless the engine has it.
 pub(super) async fn pull(docker: &Docker, host: &str, image: &str) -> Result<(), NodeError> {
     let fail = |doing: &str, error: &Error| explain(host, doing, error);
-    match docker.inspect_image(image).await {
+    match docker.inspect_image(image, None::<InspectImageOptions>).await {
         Ok(_) => {}
         Err(Error::DockerResponseServerError { status_code: 404, .. }) => {
             containers::pull(docker, image).await.map_err(|error| {

@@ -50,7 +50,9 @@ impl Throwaway {
 
     async fn start(&self, name: &str) -> Result<(), NodeError> {
         let started = self.docker.start_container(name, None::<StartContainerOptions>).await;
-        started.map_err(|error| self.carrier.error(&format!("start {name}"), &error))
+        started
+            .map(drop)
+            .map_err(|error| self.carrier.error(&format!("start {name}"), &error))
     }
 
     /// Like [`Self::run`], with a copy of `program` as its process, which gets one argument. Its standard input ends with the pipe.

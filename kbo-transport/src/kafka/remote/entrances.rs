@@ -23,7 +23,11 @@ pub(crate) fn of_broker(
     let entrances = listeners.map(|(endpoint, protocol)| {
         credentials.suffice(config, &endpoint.name, protocol)?;
         let (host, port) = listener::advertised(config, endpoint, Side::Broker)
-            .or_else(|| Some((addresses.hosts.first()?.clone(), endpoint.port)).filter(|_| endpoint.is_wildcard()))
+            .or_else(|| {
+                endpoint
+                    .is_wildcard()
+                    .then_some((addresses.hosts.first()?.clone(), endpoint.port))
+            })
             .or_else(|| listener::candidates(endpoint, None, addresses).into_iter().next())
             .ok_or_else(|| unusable(format!("listener {} has no known address", endpoint.name)))?;
         entrance(

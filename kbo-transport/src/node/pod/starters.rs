@@ -57,8 +57,8 @@ impl Pod {
             }
         }
         let tenure = Tenure {
-            from: last_change(&set)?.into(),
-            restarted: created.into(),
+            from: last_change(&set)?.try_into().ok()?,
+            restarted: created.try_into().ok()?,
             has_predecessor: set.0["metadata"]["generation"] != 1,
         };
         (!set.would_update(&pod)).then_some(tenure)

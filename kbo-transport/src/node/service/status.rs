@@ -107,7 +107,14 @@ impl Status {
         let time = time
             .with()
             .subsec_nanosecond(i32::try_from(restarts % 1000 * 1_000_000 + monotonic % 1_000_000).ok()?);
-        Some(time.build().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().to_string())
+        Some(
+            time.build()
+                .ok()?
+                .to_zoned_datetime(TimeZone::UTC)
+                .ok()?
+                .timestamp()
+                .to_string(),
+        )
     }
 
     /// The text of the unit and its drop-ins by path, in the order in which they apply.

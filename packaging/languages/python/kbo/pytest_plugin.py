@@ -1,7 +1,5 @@
 """The fixture `kafka`. pytest loads this module by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -28,7 +28,11 @@ const FILES: [&str; 7] = [
 fn step(project: &Project<'_>, language: &str, name: &str) -> Result<Ran> {
     let script = lab::workspace()?.join("xtask/lab/languages.sh");
     let version = concat!("VERSION=", env!("CARGO_PKG_VERSION"));
-    run(project, &[version, "bash", &script.to_string_lossy(), language, name])
+    let toolchains = format!("TOOLCHAINS={}", lab::toolchains()?.display());
+    run(
+        project,
+        &[version, &toolchains, "bash", &script.to_string_lossy(), language, name],
+    )
 }
 
 /// A folder without a cluster, in which each package is installed and has passed its own tests.
@@ -45,9 +49,8 @@ fn installed(scene: &Scene) -> Result<Project<'_>> {
     let (programs, folder) = (&programs, &project.folder);
     // Each build waits for its downloads for much of its time.
     std::thread::scope(|scope| {
-        let builds = languages::LANGUAGES.map(|(language, tool)| {
-            scope.spawn(move || lab::install(&[tool]).and_then(|()| languages::package(language, programs, folder)))
-        });
+        let builds = languages::LANGUAGES
+            .map(|(language, _)| scope.spawn(move || languages::package(language, programs, folder)));
         builds
             .into_iter()
             .try_for_each(|build| build.join().unwrap_or_else(|panic| resume_unwind(panic)).map(drop))

@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStream;
-import java.io.InputStreamReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -33,7 +32,7 @@ final class BranchProcess {
         } finally {
             Files.delete(log);
         }
-        var output = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8));
+        var output = process.inputReader(UTF_8);
         awaitOutput(output);
         address = output.readLine();
         String state = output.readLine();
@@ -51,7 +50,7 @@ final class BranchProcess {
             while (!output.ready() && process.isAlive()) {
                 Thread.sleep(5);
             }
-        } catch (InterruptedException interruption) {
+        } catch (InterruptedException _) {
             process.destroy();
             messages.close();
             Thread.currentThread().interrupt();
