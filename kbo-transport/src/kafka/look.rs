@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ports::listener::{ListenerFacts, Shown};
 use openssl::error::ErrorStack;
-use openssl::ssl::{HandshakeError, Ssl, SslContext, SslMethod, SslRef, SslVerifyMode};
+use openssl::ssl::{HandshakeError, Ssl, SslContext, SslMethod, SslOptions, SslRef, SslVerifyMode};
 
 use super::client::{DeadlineStream, plain};
 use super::config::{Endpoint, NodeKafkaConfig, shown};
@@ -129,6 +129,7 @@ fn shake_hands(address: SocketAddr, name: &str, connect: Duration, deadline: Ins
 fn session(name: &str) -> Result<Ssl, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls_client())?;
     builder.set_verify(SslVerifyMode::NONE);
+    builder.set_options(SslOptions::IGNORE_UNEXPECTED_EOF);
     // Accept weak certificates as well, so that they can be reported.
     builder.set_security_level(0);
     let mut ssl = Ssl::new(&builder.build())?;

@@ -9,7 +9,7 @@ use kbo_core::secret::Secret;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
 use openssl::ssl::{
-    HandshakeError, Ssl, SslContext, SslContextBuilder, SslMethod, SslStream, SslVerifyMode, SslVersion,
+    HandshakeError, Ssl, SslContext, SslContextBuilder, SslMethod, SslOptions, SslStream, SslVerifyMode, SslVersion,
 };
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
@@ -73,6 +73,8 @@ impl Tls {
             .set_min_proto_version(Some(SslVersion::TLS1_2))
             .map_err(|e| unusable("the TLS library", &e))?;
         builder.set_verify(SslVerifyMode::PEER);
+        // A closed connection is no fault of TLS. Kafka's frames have lengths, so a truncated one is noticed.
+        builder.set_options(SslOptions::IGNORE_UNEXPECTED_EOF);
         match &access.ca_pem {
             Some(pem) => {
                 let what = "the CA certificate for Kafka";

@@ -268,9 +268,8 @@ impl<'a> Flow<'a> {
             .is_some_and(|own| rest.iter().skip(1).any(|word| word == own));
         self.may_have_ended |= runs != Fit::Not && !is_text && leaves(&rest) && !is_repeated;
         if !rest.is_empty() && end != End::Pipe {
-            let result = (!has_doubt)
-                .then_some(self.result(&rest, is_asking))
-                .unwrap_or(Fit::Perhaps);
+            let result = self.result(&rest, is_asking);
+            let result = if has_doubt { Fit::Perhaps } else { result };
             // `a || b` is written because `a` may fail.
             let result = if end == End::Or && !is_test(&rest) {
                 Fit::Perhaps

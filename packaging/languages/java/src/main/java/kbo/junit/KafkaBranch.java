@@ -110,6 +110,7 @@ public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback,
     }
 
     /** Classes that inherit a static field and run at the same time share its branch, until the last of them has ended. */
+    @SuppressWarnings("deprecation") // JUnit before 5.13 closes only a CloseableResource.
     private final class Lease implements Store.CloseableResource, AutoCloseable {
         @Override
         public void close() {
