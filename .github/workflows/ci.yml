@@ -59,7 +59,7 @@ jobs:
       - run: brew install coreutils python maven node
       # The other tests play a node, which needs Linux.
       - run: cargo test --locked --lib -p kbo-core -p kbo-certs -p kbo-sha256 -p kbo-repository
-      - run: "cargo test --locked --lib -p kbo-archive -- system:: store::"
+      - run: "cargo test --locked --lib -p kbo-disk -p kbo-archive -- system:: store::"
       - run: cargo xtask dist --programs target/linux/programs
       - run: target/dist/programs/macos-aarch64/kbo --version
       - uses: actions/upload-artifact@v4

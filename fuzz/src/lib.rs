@@ -16,38 +16,39 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+pub use exported::export;
 use figment::Figment;
 use figment::providers::{Format, Toml};
-use kbo::import::{Overrides, Scope, Source, import};
-use kbo_archive::DirSpec;
+use kbo::cli::import::{Overrides, Scope, Source, import};
 use kbo_archive::format::chunked::MAGIC;
 use kbo_archive::format::reader;
-use kbo_archive::kafka::checkpoint::Offsets;
-use kbo_archive::kafka::metadata::{self, Held, Image};
-use kbo_archive::kafka::segment::{Verifier, stable_prefix};
-use kbo_archive::kafka::{meta_properties, rules};
-use kbo_archive::node::stage;
 use kbo_archive::store::Selector;
-use kbo_archive::topics::{live, parse_index, records_of};
+use kbo_archive::topics::{live, parse_index};
 use kbo_certs::jks::Jks;
 use kbo_certs::pkcs12::{Pkcs12, Profile};
 use kbo_certs::{Expectation, Options, WildcardSet, check};
 use kbo_core::config::Config;
 use kbo_core::config::raw::Raw;
 use kbo_core::ids::{BackupId, ClusterId, NodeName, RunId};
-use kbo_core::journal::Entry;
+use kbo_core::inventory::DirSpec;
 use kbo_core::manifest::{Manifest, Sha256};
 use kbo_core::ports::node::{NodeError, StageRequest};
+use kbo_core::run::journal::Entry;
 use kbo_core::secret::Secret;
-use kbo_core::topics::Picture;
+use kbo_core::topics::ClusterContents;
+use kbo_kafka::client::fuzzing::{decode_answers, read_jaas, read_scram_server};
+use kbo_kafka::files::checkpoint::Offsets;
+use kbo_kafka::files::metadata::{Held, Image};
+use kbo_kafka::files::records::records_of;
+use kbo_kafka::files::segment::{Verifier, stable_prefix};
+use kbo_kafka::files::{meta_properties, metadata, rules};
+use kbo_kafka::settings::config::{Endpoint, NodeKafkaConfig};
+use kbo_kafka::settings::properties::parse_properties;
+use kbo_node::data::stage;
 use kbo_repository::{Followed, IndexFile, Snapshot, Tree, list_pack, parse_pack};
-use kbo_transport::agent::proto::{self, Frame, Hello, Open, Part, Parts, Progress, Reply, Request};
-use kbo_transport::kafka::{Endpoint, NodeKafkaConfig, decode_answers, parse_properties, read_jaas, read_scram_server};
-
-use sha2::Digest;
-
-pub use exported::export;
+use kbo_transport::agent::proto::{self, Frame, Hello, Open, Parts, Progress, Reply, Request};
 use seeds::Sound;
+use sha2::Digest;
 
 mod exported;
 pub mod seeds;
@@ -201,8 +202,8 @@ pub fn frame(data: &[u8]) {
         Frame::Open(json) => drop(proto::decode::<Open>(json)),
         Frame::Request(json) => again::<Request>(json),
         Frame::Part(json) => {
-            let _ = proto::decode::<Part>(json);
-            let _ = Parts::default().add(json);
+            let mut parts = Parts::default();
+            let _ = parts.add(json).and_then(|()| parts.finish(b"}"));
         }
         Frame::Progress(json) => again::<Progress>(json),
         Frame::Reply(json) => again::<Result<Reply, NodeError>>(json),
@@ -398,7 +399,7 @@ pub fn topics(data: &[u8]) {
         assert!(record.headers.len() <= data.len().max(1 << 20))
     });
     if let Ok(holdings) = parse_index(data) {
-        let _ = Picture::of(vec![("a".to_owned(), holdings.clone()), ("b".to_owned(), holdings)]);
+        let _ = ClusterContents::of(vec![("a".to_owned(), holdings.clone()), ("b".to_owned(), holdings)]);
     }
     // Changes to compressed bytes rarely get past the decompressor.
     if let Ok(compressed) = zstd::encode_all(data, 1) {

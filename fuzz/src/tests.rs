@@ -97,8 +97,8 @@ fn every_target_has_its_program() {
 /// If a seed were rejected at once, the fuzzer would start from random data.
 #[test]
 fn the_seeds_are_understood() {
-    use kbo_core::journal::Entry;
     use kbo_core::manifest::Manifest;
+    use kbo_core::run::journal::Entry;
     use kbo_transport::agent::proto::{Request, decode};
 
     for line in seeds::journal() {

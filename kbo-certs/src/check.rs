@@ -8,16 +8,15 @@ mod keys;
 mod times;
 mod uses;
 
+pub use hosts::covers;
 use jiff::Timestamp;
 use serde::Serialize;
+use times::Part;
+pub use times::warned_ahead;
 
 use crate::certificate::{Facts, Parsed};
 use crate::public_key::Algorithm;
 use crate::set::WildcardSet;
-
-pub use hosts::covers;
-use times::Part;
-pub use times::warned_ahead;
 
 /// What a set must be suitable for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,7 +112,6 @@ pub enum Severity {
 /// Type of a finding. The names in JSON are stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Code {
     /// There is no private key.
     KeyMissing,

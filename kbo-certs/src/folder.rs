@@ -10,15 +10,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use files::{FolderContents, below, failed, read, why};
+pub use layouts::without_number;
+use layouts::{Candidate, bare, sets};
+use pattern::Pattern;
 use zeroize::Zeroizing;
 
 use crate::certificate::{Parsed, read_all};
 use crate::set::{Note, Options, SetError, WildcardSet};
-use files::{FolderContents, below, failed, read, why};
-use layouts::{Candidate, bare, sets};
-use pattern::Pattern;
-
-pub use layouts::without_number;
 
 /// Where to find the files of a set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +46,6 @@ impl Default for Layout {
 
 /// Why the folder does not provide one set.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FolderError {
     /// A path cannot be read.
     #[error("{}", .path.display())]

@@ -5,6 +5,7 @@
 pub(crate) mod forms;
 mod numbers;
 
+use kbo_core::secret::Secret;
 use openssl::pkey::{Id, PKey};
 use pkcs1::RsaPrivateKeyRef;
 use pkcs8::der::asn1::{Null, ObjectIdentifier, OctetStringRef};
@@ -15,8 +16,6 @@ use pkcs8::spki::AlgorithmIdentifier;
 use pkcs8::{EncryptedPrivateKeyInfoRef, PrivateKeyInfoRef, SecretDocument};
 use sec1::{EcParameters, EcPrivateKey};
 use zeroize::Zeroizing;
-
-use kbo_core::secret::Secret;
 
 use crate::certificate::Parsed;
 use crate::pem::Block;
@@ -39,7 +38,6 @@ pub struct Key {
 
 /// Why a private key could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum KeyError {
     /// The key is encrypted, and no passphrase was given.
     #[error("the private key is encrypted: a passphrase is required")]

@@ -43,6 +43,8 @@
 //! assert_eq!(keystore.entries[0].alias, "kafka");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! This crate is internal to kbo, and changes in any release. Programs use the crate `kbo`.
 
 pub mod certificate;
 pub mod chain;
@@ -64,10 +66,9 @@ mod verify;
 pub use check::{Expectation, Host, Report, check};
 pub use folder::Layout;
 pub use jks::Jks;
+// Re-exported so that callers can pass passwords without depending on kbo-core.
+pub use kbo_core::secret::Secret;
 pub use make::{Format, MadeFile, MakeError, Recipe, make};
 pub use pkcs12::{Pkcs12, Profile};
 pub use set::{Options, SetError, WildcardSet};
 pub use store::{Certificate, Content, Entry, PrivateKey, Store};
-
-// Re-exported so that callers can pass passwords without depending on kbo-core.
-pub use kbo_core::secret::Secret;

@@ -59,7 +59,6 @@ pub struct MadeFile {
 
 /// Why no stores were created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MakeError {
     /// The set has errors.
     #[error("the set cannot be used: {}", reasons(.0))]

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use jiff::Timestamp;
 use kbo_core::secret::Secret;
 use kbo_core::text::counted;
+use notes::{listed, noted};
 use serde::Serialize;
 
 use crate::certificate::{self, Parsed};
@@ -14,7 +15,6 @@ use crate::chain::{self, Chain};
 use crate::key::{Key, KeyError};
 use crate::pem;
 use crate::store::Certificate;
-use notes::{listed, noted};
 
 /// Maximum size of a file in a set.
 pub const MOST_BYTES: usize = 1 << 20;
@@ -57,7 +57,6 @@ pub struct Note {
 
 /// Why no set could be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SetError {
     /// The files contain no certificate.
     #[error("there is no certificate in {}{}", listed(.files), noted(.notes))]

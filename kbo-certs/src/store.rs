@@ -75,7 +75,6 @@ impl fmt::Debug for PrivateKey {
 
 /// Why a store could not be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StoreError {
     /// The password is wrong or the bytes were changed. The checksum depends on the password, so these cannot be told
     /// apart.
@@ -99,8 +98,9 @@ pub enum StoreError {
 
 /// Java's rules that apply to both formats.
 pub(crate) mod rules {
-    use super::{Content, Store, StoreError};
     use kbo_core::secret::Secret;
+
+    use super::{Content, Store, StoreError};
 
     /// Minimum length of a password in keytool.
     const SHORTEST_PASSWORD: usize = 6;

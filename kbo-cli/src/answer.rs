@@ -109,7 +109,7 @@ impl Answer {
     }
 
     /// Adds the hooks that ran, if any did.
-    pub(crate) fn hooks(self, runs: &[kbo::hooks::HookRun]) -> Self {
+    pub(crate) fn hooks(self, runs: &[kbo::cli::hooks::HookRun]) -> Self {
         if runs.is_empty() {
             self
         } else {

@@ -59,7 +59,7 @@ fn is_apart() -> bool {
 /// Ends the working process when the waiting one is killed.
 pub(crate) fn end_with_parent() {
     if is_apart() {
-        kbo::system::end_with_parent();
+        kbo::cli::system::end_with_parent();
     }
 }
 
@@ -131,7 +131,7 @@ async fn conduct(global: &Global) -> Result<u8, Error> {
 /// Receives Ctrl-C, SIGTERM, and SIGHUP unless kbo was started with SIGHUP ignored.
 fn signals() -> io::Result<UnboundedReceiver<()>> {
     let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
-    if !kbo::system::ignores_hangup() {
+    if !kbo::cli::system::ignores_hangup() {
         kinds.push(SignalKind::hangup());
     }
     let (told, heard) = unbounded_channel();
@@ -145,7 +145,7 @@ fn signals() -> io::Result<UnboundedReceiver<()>> {
 /// Starts the other process. Returns its id and a function that waits for its end.
 fn start() -> io::Result<(Pid, impl FnOnce() -> io::Result<ExitStatus> + Send + 'static)> {
     let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
-    let mut child = Program::new(kbo::system::own_path()?)
+    let mut child = Program::new(kbo::cli::system::own_path()?)
         .args(std::env::args_os().skip(1))
         .env(APART, "1")
         // Backups are never typed. A process outside the terminal's foreground group would be stopped when it reads

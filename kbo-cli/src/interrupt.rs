@@ -94,7 +94,7 @@ pub(crate) fn listen(cancel: Cancel) -> std::io::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     // A process started with `nohup` continues when its terminal is closed.
-    let mut hangup = match kbo::system::ignores_hangup() {
+    let mut hangup = match kbo::cli::system::ignores_hangup() {
         true => None,
         false => Some(signal(SignalKind::hangup())?),
     };

@@ -18,12 +18,10 @@ mod terminal;
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
-
-use kbo::Outcome;
-
 use answer::Answer;
 use args::{Cli, Command};
+use clap::FromArgMatches;
+use kbo::Outcome;
 
 /// Prints a clap error. `--help` and `--version` are not failures. With `--json` a failure is also printed as a
 /// document.
@@ -90,14 +88,14 @@ fn main() -> ExitCode {
     if let Err(refused) = cli.command.check_times() {
         return ExitCode::from(Answer::from(refused).print(cli.global.json));
     }
-    if !kbo::system::IS_LINUX {
-        kbo::system::allow_many_files();
+    if !kbo::cli::system::IS_LINUX {
+        kbo::cli::system::allow_many_files();
     }
     if let Some(code) = commands::agent::run(&cli.command) {
         return code;
     }
     apart::end_with_parent();
-    if !kbo::system::IS_LINUX && cli.command.may_change_cluster() {
+    if !kbo::cli::system::IS_LINUX && cli.command.may_change_cluster() {
         let text =
             "kbo for macOS was built, but never run on a Mac by its tests; try it on a cluster that you can lose first";
         output::warnings(&[text.to_owned()]);

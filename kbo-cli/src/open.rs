@@ -3,7 +3,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use kbo::types::{Config, Monitor};
+use kbo::cli::types::Monitor;
+use kbo::types::Config;
 use kbo::{Cancel, Event, Kbo, Recovery};
 
 use crate::args::Global;

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use kbo::text::{is_control, one_line, printable};
+use kbo::cli::text::{is_control, one_line, printable};
 use serde::Serialize;
 
 use crate::canvas::{self, above};

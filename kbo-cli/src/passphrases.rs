@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use kbo::system::SecretPipe;
+use kbo::cli::system::SecretPipe;
 use kbo::{Passphrases, Secret};
 use rustix::fs::{Mode, OFlags};
 use zeroize::Zeroizing;

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
-use crate::cancel::{Cancel, Urgency};
 use crate::ids::{NodeName, RunId};
 use crate::manifest::Sha256;
 use crate::ports::node::{FilesReport, FilesRequest, NewFile, NodeError, NodeFiles};
-use crate::report::{Failure, Outcome};
+use crate::run::cancel::{Cancel, Urgency};
+use crate::run::report::{Failure, Outcome};
 use crate::text::some_of;
 
 /// A node and the files that it is to receive.

@@ -1,18 +1,19 @@
 //! The cluster as configured: nodes, roles, and the only permitted start and stop orders.
 
 mod companion;
+mod dir_spec;
 mod runner;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub use companion::{Companion, Member, Readiness};
+pub use dir_spec::DirSpec;
+pub(crate) use runner::FOR_A_USER;
+pub use runner::Runner;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeName;
-
-pub use companion::{Companion, Member, Readiness};
-pub(crate) use runner::FOR_A_USER;
-pub use runner::Runner;
 
 /// A node's `process.roles` in KRaft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -306,8 +307,9 @@ fn ordered(mut nodes: Vec<Node>, order: &[String]) -> Result<Vec<Node>, InvalidC
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn node(name: &str, role: Role) -> Node {
         Node {

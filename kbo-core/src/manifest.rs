@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::backups::lineage::Lineage;
 use crate::ids::{BackupId, ClusterId, ClusterName, NodeName};
 use crate::inventory::{Dataset, Role};
-use crate::lineage::Lineage;
 
 mod archive;
 mod companion;
@@ -22,7 +22,6 @@ pub const FORMAT: u32 = 2;
 /// Format of a manifest with companions, which kbo 0.2 would take for nodes. It is the newest that this version reads.
 pub const STACK_FORMAT: u32 = 3;
 /// The format of a capture, which exists only as a file.
-#[doc(hidden)]
 pub const CAPTURE_FORMAT: u32 = 4;
 /// Oldest manifest format that this version reads.
 pub const OLDEST_FORMAT: u32 = 1;
@@ -120,7 +119,7 @@ pub struct Manifest {
     pub degraded: Vec<String>,
     /// Topics whose retention an earlier restore had extended, with their original values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub holds: Vec<crate::hold::Hold>,
+    pub holds: Vec<crate::restore::hold::Hold>,
     /// The nodes, in start order.
     pub nodes: Vec<NodeRecord>,
     /// The companions whose data it holds, in start order.
@@ -321,13 +320,11 @@ impl Manifest {
     }
 
     /// Whether a restore has made it of the data that it replaced.
-    #[doc(hidden)]
     pub fn precedes_restore(&self) -> bool {
         self.caveats.iter().any(|caveat| caveat == BEFORE_A_RESTORE)
     }
 
     /// Whether any command has made it for its own safety.
-    #[doc(hidden)]
     pub fn is_for_safety(&self) -> bool {
         self.precedes_restore() || self.caveats.iter().any(|caveat| caveat == BEFORE_A_START)
     }

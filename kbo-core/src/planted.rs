@@ -77,37 +77,6 @@ faults! {
     LastVotersOneByOne: "the last combined nodes stop one by one, and the very last waits minutes for a quorum",
     StopOfTheDeadForgotten: "a container counts as running while the engine completes the stop of a dead agent",
     IntentTakenForStart: "somebody else's start and stop in the window is taken for the start that the run is about to make",
-}
-
-macro_rules! mistakes {
-    ($($name:ident: $what:literal,)*) => {
-        /// Any fault that can be planted. [`Planted`] cannot grow, because programs may match on all of it.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum Mistake {
-            /// One of [`Planted`].
-            Planted(Planted),
-            $(#[doc = $what] $name,)*
-        }
-
-        impl Mistake {
-            /// All faults.
-            pub fn all() -> impl Iterator<Item = Self> {
-                Planted::ALL.iter().copied().map(Self::Planted).chain([$(Self::$name),*])
-            }
-
-            /// Description of the fault.
-            pub fn what(self) -> &'static str {
-                match self {
-                    Self::Planted(fault) => fault.what(),
-                    $(Self::$name => $what,)*
-                }
-            }
-        }
-    };
-}
-
-mistakes! {
     ProofIgnored: "a restore is kept although Kafka does not serve it",
     UnprovenForgotten: "no start proves a restore onto stopped nodes",
     HeldTooLate: "retention is held only once the brokers run",
@@ -130,37 +99,25 @@ mistakes! {
     StartBesideRestored: "an agent starts its node on the old data while a controller runs on restored data",
 }
 
-impl From<Planted> for Mistake {
-    fn from(fault: Planted) -> Self {
-        Self::Planted(fault)
-    }
-}
-
 #[cfg(feature = "planted")]
 thread_local! {
-    static NOW: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+    static NOW: std::cell::Cell<Option<Planted>> = const { std::cell::Cell::new(None) };
 }
 
 /// Plants a fault in the current thread, or removes it.
 #[cfg(feature = "planted")]
 pub fn plant(fault: Option<Planted>) {
-    plant_mistake(fault.map(Mistake::from));
-}
-
-/// The same for any fault.
-#[cfg(feature = "planted")]
-pub fn plant_mistake(fault: Option<Mistake>) {
     NOW.set(fault);
 }
 
 /// Whether this fault is planted in the current thread.
 #[cfg(feature = "planted")]
-pub(crate) fn is(fault: impl Into<Mistake>) -> bool {
-    NOW.get() == Some(fault.into())
+pub(crate) fn is(fault: Planted) -> bool {
+    NOW.get() == Some(fault)
 }
 
 /// Without the feature nothing is planted.
 #[cfg(not(feature = "planted"))]
-pub(crate) fn is(_: impl Into<Mistake>) -> bool {
+pub(crate) fn is(_: Planted) -> bool {
     false
 }

@@ -83,14 +83,12 @@ pub fn some_of(names: &[String]) -> String {
 }
 
 /// A count with its noun: `1 node`, `1200 nodes`. See [`agreeing`] for the forms of `noun`. The count must not be negative.
-#[doc(hidden)]
 pub fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     let count: u64 = count.try_into().unwrap_or(u64::MAX);
     format!("{count} {}", agreeing(count, noun))
 }
 
 /// Like [`counted`], with commas between the thousands: `12,345 records`.
-#[doc(hidden)]
 pub fn counted_with_commas(count: impl TryInto<u64>, noun: &str) -> String {
     let count: u64 = count.try_into().unwrap_or(u64::MAX);
     format!("{} {}", with_commas(count), agreeing(count, noun))
@@ -98,7 +96,6 @@ pub fn counted_with_commas(count: impl TryInto<u64>, noun: &str) -> String {
 
 /// The form of `words` that goes with a count, without the count. A plain noun gets an `s` unless the count is 1. Other
 /// words give both forms: `"partition has|partitions have"`.
-#[doc(hidden)]
 pub fn agreeing(count: impl TryInto<u64>, words: &str) -> String {
     let is_one = matches!(count.try_into(), Ok(1));
     match (words.split_once('|'), is_one) {
@@ -110,7 +107,6 @@ pub fn agreeing(count: impl TryInto<u64>, words: &str) -> String {
 }
 
 /// A number with commas between its thousands.
-#[doc(hidden)]
 pub fn with_commas(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use kbo_core::cancel::Cancel;
 use kbo_core::deploy::{Deployment, Target, Undone};
 use kbo_core::ids::NodeName;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::node::*;
-use kbo_core::report::Outcome;
+use kbo_core::run::cancel::Cancel;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{FakeFile, FilesDir, MockNodeFiles, sha256};
 
 const DIR: &str = "/certs";

@@ -6,9 +6,9 @@
 
 use kbo_core::container::{PodRecord, ServiceRecord, unit_words};
 use kbo_core::inventory::{Cluster, Companion, Node, Role};
-use kbo_core::journal::{Entry, order};
 use kbo_core::manifest::{Consistency, FenceProof};
-use kbo_core::undo::undo_steps;
+use kbo_core::run::journal::{Entry, order};
+use kbo_core::run::undo::undo_steps;
 use serde_json::{Value, json};
 
 fn node(name: &str, role: Role) -> Node {
@@ -144,8 +144,10 @@ fn the_record_of_a_service_keeps_its_format_and_gives_a_container() {
         "/etc/systemd/system/kafka.service",
         "/opt/kafka/config/server.properties",
     );
-    let mut record = ServiceRecord::default();
-    record.unit = "kafka.service".into();
+    let mut record = ServiceRecord {
+        unit: "kafka.service".into(),
+        ..ServiceRecord::default()
+    };
     record.files = [(file.into(), golden["Service"]["Files"][file].as_str().unwrap().into())].into();
     let heap = vec![("KAFKA_HEAP_OPTS".into(), "-Xmx1g".into())];
     record.environment_files = [("/etc/default/kafka".into(), heap)].into();

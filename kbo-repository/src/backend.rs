@@ -1,20 +1,21 @@
 //! Where the files of a repository are: in a directory, or in a bucket.
 
+pub(crate) mod append_only;
 #[cfg_attr(not(feature = "s3"), path = "backend/no_bucket.rs")]
 mod bucket;
 mod directory;
+pub(crate) mod remembered;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use kbo_core::config::repository::Repository as Settings;
-use kbo_core::manifest::Sha256;
-use kbo_core::report::Requests;
-
 pub use bucket::Bucket;
 pub use directory::Directory;
+use kbo_core::config::repository::Repository as Settings;
+use kbo_core::manifest::Sha256;
+use kbo_core::run::report::Requests;
 
 /// Limit for files that are read as a whole, in bytes. Packs may have 128 MiB, index files more.
 const LONGEST: u64 = 1 << 30;
@@ -77,7 +78,7 @@ impl Entry {
             name,
             size,
             modified,
-            version: crate::cache::stamp(version),
+            version: crate::catalog::cache::stamp(version),
         }
     }
 }
@@ -153,7 +154,7 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// The file is not there, or the server does not answer.
-    fn vouched(&self, _kind: Kind, _name: &str) -> io::Result<Option<Vouched>> {
+    fn vouched(&self, _kind: Kind, _name: &str) -> io::Result<Option<RemoteChecksum>> {
         Ok(None)
     }
 
@@ -173,7 +174,7 @@ pub trait Backend: Send + Sync {
 
 /// What a server knows of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vouched {
+pub struct RemoteChecksum {
     /// Its size in bytes.
     pub size: u64,
     /// The checksum that the server compared with the content when it received it. Others than kbo may have sent none.

@@ -7,22 +7,28 @@
 //! Rot changes no listing. Against it, a few old backups are examined with each new one, no result is older than a week, and whoever
 //! meets damage deletes the catalog.
 
+pub(crate) mod backups;
+pub(crate) mod cache;
+pub(crate) mod clusters;
+pub(crate) mod health;
+pub(crate) mod listing;
+
 use std::collections::{HashMap, HashSet};
 
+use backups::Backup;
+use cache::{CATALOG, Stamp, stamp};
 use jiff::{SignedDuration, Timestamp};
 use kbo_core::manifest::{Manifest, Sha256};
 use kbo_core::ports::store::Listed;
+use listing::{Examination, is_whole};
 use serde::{Deserialize, Serialize};
 
+use crate::backend::remembered::Snapshots;
 use crate::backend::{Entry, Kind};
-use crate::backups::{self, Backup};
-use crate::cache::{CATALOG, Stamp, stamp};
 use crate::error::Error;
 use crate::format::Snapshot;
-use crate::listing::{self, Examination, is_whole};
-use crate::losses;
-use crate::remembered::Snapshots;
 use crate::repository::Repository;
+use crate::upkeep::losses;
 
 /// Up to this number, backups are read each time.
 const FEW: usize = 20;

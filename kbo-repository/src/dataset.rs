@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::Write;
 
-use kbo_archive::Error as ArchiveError;
 use kbo_archive::format::chunked::{Chunk, Outline};
 use kbo_archive::format::repack::{Item, ItemKind, Parts};
 use kbo_core::manifest::{Hashed, Sha256};
+use kbo_disk::Error as ArchiveError;
 
 use crate::error::Error;
 use crate::format::BlobKind;
-use crate::output::{InBytes, InChunks, Output};
+use crate::format::tree::{Node, Tree, is_name};
+use crate::reading::output::{InBytes, InChunks, Output};
 use crate::repository::Repository;
-use crate::saver::Saver;
-use crate::tree::{Node, Tree, is_name};
+use crate::writing::saver::Saver;
 
 /// Limit for the length of a path in bytes. Files cannot have longer ones, but a hostile tree may.
 const LONGEST_PATH: usize = 4096;

@@ -107,7 +107,7 @@ pub(crate) fn may_pass(error: &io::Error) -> bool {
             // Something else is in its place.
             | io::ErrorKind::InvalidInput
     );
-    let is_fault = Errno::from_io_error(error).is_some_and(|code| kbo_archive::system::DAMAGE.contains(&code));
+    let is_fault = Errno::from_io_error(error).is_some_and(|code| kbo_disk::system::DAMAGE.contains(&code));
     !is_gone && !is_fault
 }
 

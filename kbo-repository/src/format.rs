@@ -1,13 +1,19 @@
 //! The JSON documents of a repository, in restic's format.
 
+pub(crate) mod crypto;
+pub(crate) mod index;
+pub(crate) mod pack;
+pub(crate) mod tree;
+pub(crate) mod walk;
+
 use std::collections::BTreeMap;
 
+use crypto::random;
 use jiff::Timestamp;
 use kbo_core::manifest::Sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::crypto::random;
 use crate::error::Error;
 
 /// The repository format that kbo reads and writes.

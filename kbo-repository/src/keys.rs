@@ -1,5 +1,8 @@
 //! Passwords. Each has its own file with the master key, encrypted with a key that scrypt derives from the password.
 
+pub(crate) mod init;
+pub(crate) mod password;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
@@ -9,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
 use crate::backend::{Backend, Kind};
-use crate::crypto::{Key, hash, random};
 use crate::error::Error;
+use crate::format::crypto::{Key, hash, random};
 
 /// Limit for the memory that a key file may make scrypt use. restic's key files need 32 MiB.
 const MOST_MEMORY: u64 = 512 << 20;

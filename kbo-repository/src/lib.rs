@@ -12,66 +12,37 @@
 //! share (`kbo_archive::format::chunk`), and are reassembled byte for byte. A backup exists once its snapshot does.
 //!
 //! The feature `s3`, on by default, brings the client for a [`Bucket`]. Without it the type remains, and refuses every access.
+//!
+//! This crate is internal to kbo, and changes in any release. Programs use the crate `kbo`.
 
-mod append_only;
 mod backend;
-mod backups;
 mod budget;
-mod cache;
 mod catalog;
-mod check;
-mod clusters;
-mod convoy;
-mod copy;
-mod crypto;
 mod dataset;
-mod downloads;
 mod error;
-mod fill;
 mod format;
-mod health;
-mod hints;
-mod import;
-mod index;
-mod init;
-mod intake;
 mod keys;
-mod listing;
 mod locks;
-mod losses;
-mod output;
-mod pack;
-mod password;
-mod prune;
-mod remembered;
-mod repair;
+mod reading;
 mod repository;
-mod saver;
-mod server;
-mod stats;
 mod store;
-mod stream;
-mod totals;
-mod tree;
-mod uploads;
-mod verify;
-mod walk;
-mod writer;
+mod upkeep;
+mod writing;
 
-pub use backend::{Backend, Bucket, Directory, Entry, Kind, Vouched};
-pub use check::{Checked, CheckedSnapshot, Part};
-pub use clusters::KnownCluster;
+pub use backend::{Backend, Bucket, Directory, Entry, Kind, RemoteChecksum};
+pub use catalog::clusters::KnownCluster;
 pub use error::Error;
+pub use format::pack::{list as list_pack, parse as parse_pack};
+pub use format::tree::{Followed, Link, Node, Tree};
 pub use format::{Blob, BlobKind, Config, IndexFile, Pack, Snapshot};
-pub use init::{Created, create, create_like, write_password};
 pub use keys::KeyInfo;
+pub use keys::init::{Created, create, create_like, write_password};
+pub use keys::password::{PUBLISHED, new_password, password, password_for};
 pub use locks::Lock;
-pub use pack::{list as list_pack, parse as parse_pack};
-pub use password::{PUBLISHED, new_password, password, password_for};
-pub use repair::Repaired;
 pub use repository::Repository;
-pub use server::ByServer;
-pub use stats::Stats;
 pub use store::Store;
-pub use tree::{Followed, Link, Node, Tree};
-pub use verify::{Inspected, Reading};
+pub use upkeep::check::{Checked, CheckedSnapshot, Part};
+pub use upkeep::repair::Repaired;
+pub use upkeep::server::ByServer;
+pub use upkeep::stats::Stats;
+pub use upkeep::verify::{Inspected, Reading};

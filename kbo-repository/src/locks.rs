@@ -14,12 +14,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
-use kbo_archive::system::{is_running, pid_space};
 use kbo_core::manifest::Sha256;
+use kbo_disk::system::{is_running, pid_space};
 use serde::{Deserialize, Serialize};
 
-use crate::append_only::refused;
 use crate::backend::Kind;
+use crate::backend::append_only::refused;
 use crate::error::Error;
 use crate::repository::Repository;
 

@@ -12,15 +12,15 @@ use kbo_core::text::counted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::backend::remembered::Remembered;
 use crate::backend::{Backend, Entry, Kind};
-use crate::cache::Cache;
-use crate::crypto::{Key, OVERHEAD, hash};
-use crate::downloads::Downloads;
+use crate::catalog::cache::Cache;
 use crate::error::Error;
+use crate::format::crypto::{Key, OVERHEAD, hash};
+use crate::format::index::{Index, Known};
 use crate::format::{Blob, BlobKind, Config, IndexFile, Pack, Snapshot, VERSION};
-use crate::index::{Index, Known};
 use crate::keys::{self, KeyInfo};
-use crate::remembered::Remembered;
+use crate::reading::downloads::Downloads;
 
 /// A snapshot with the id of its file, or why it cannot be read.
 pub(crate) type Named = (Sha256, Result<Snapshot, Error>);

@@ -12,31 +12,31 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kbo_archive::format::{file_list, reader};
 use kbo_archive::store::{ArchiveSource, Pruned, Served, ServedWriter, space_at, verify_held};
+use kbo_core::backups::health::Verdict;
 use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
-use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FileRecord, Manifest};
 use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 use kbo_core::secret::Secret;
 
-use crate::append_only::{AppendOnly, refused};
+use crate::backend::append_only::{AppendOnly, refused};
 use crate::backend::{self, Backend, Kind};
-use crate::backups::{self, Backup, StoredAs};
-use crate::cache::Cache;
-use crate::catalog::overview;
+use crate::catalog::backups::{Backup, StoredAs};
+use crate::catalog::cache::Cache;
+use crate::catalog::listing::{listing, steadily};
+use crate::catalog::{backups, overview};
 use crate::dataset::{assemble, assemble_in_chunks};
 use crate::error::{Error, blocking};
-use crate::listing::{listing, steadily};
+use crate::keys::password::password_for;
 use crate::locks::{self, Guard};
-use crate::password::password_for;
-use crate::prune::{can_wait, prune};
 use crate::repository::Repository;
-use crate::stream::Outgoing;
-use crate::writer::Writer;
+use crate::upkeep::prune::{can_wait, prune};
+use crate::writing::stream::Outgoing;
+use crate::writing::writer::Writer;
 
 /// The backups of one cluster in a repository that several clusters may share. It is opened on first use.
 #[derive(Clone)]
@@ -336,14 +336,14 @@ impl ArchiveSource for InRepository {
     fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn std::io::Read + 'a>, String> {
         match outgoing(&self.repository, &self.backup, archive, None) {
             Ok(archive) => Ok(Box::new(archive)),
-            Err(error) => Err(kbo_core::report::chain(&error)),
+            Err(error) => Err(kbo_core::run::report::chain(&error)),
         }
     }
 
     fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<reader::Entries<'a>>, String> {
         let list = backups::find(&self.repository, &self.backup, archive)
             .and_then(|found| backups::file_list(&self.repository, &found, archive));
-        let list = list.map_err(|error| kbo_core::report::chain(&error))?;
+        let list = list.map_err(|error| kbo_core::run::report::chain(&error))?;
         Ok(Box::new(listed(list, archive)?))
     }
 }
@@ -548,7 +548,7 @@ impl Served for Store {
                 why,
             };
             let entries = listed(list, &record).map_err(damaged)?;
-            let entries: Result<Vec<FileRecord>, kbo_archive::Error> = entries.collect();
+            let entries: Result<Vec<FileRecord>, kbo_disk::Error> = entries.collect();
             entries.map_err(|error| damaged(error.to_string()))
         })
         .await

@@ -5,6 +5,8 @@
 //! of eight messages, with AVX2 or AVX-512. Elsewhere `sha2` does them.
 //!
 //! This is a crate of its own so that every profile can optimise it: the tests run the code that is released.
+//!
+//! This crate is internal to kbo, and changes in any release. Programs use the crate `kbo`.
 
 #[cfg(target_arch = "x86_64")]
 mod x86;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
-use kbo_core::planted::Mistake;
+use kbo_core::planted::Planted;
 use kbo_testing::sim::{Act, Job, Scenario, breaks, play, recorded_seed, search};
 use kbo_testing::{Shape, sha256};
 
@@ -142,8 +142,8 @@ fn nodes(count: usize) -> ExitCode {
 fn faults(count: u64, names: &[&str]) -> ExitCode {
     let mut all = true;
     println!("| Planted fault | Found by seed | As |\n|---|---|---|");
-    let is_wanted = |fault: &Mistake| names.is_empty() || names.iter().any(|name| format!("{fault:?}").contains(name));
-    for fault in Mistake::all().filter(is_wanted) {
+    let is_wanted = |fault: &Planted| names.is_empty() || names.iter().any(|name| format!("{fault:?}").contains(name));
+    for fault in Planted::ALL.iter().copied().filter(is_wanted) {
         eprintln!("{fault:?}");
         let first = |seeds| search(seeds, |seed| Scenario::seeking(fault, seed), Some(fault), 1, |_| ()).pop();
         // A search may take thousands of seeds, so the one that is known is tried first.

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-
 use kbo_core::ports::clock::Clock;
 
 /// 2026-11-22T03:00:00Z, a typical time for backups.
@@ -32,6 +31,8 @@ struct Hands {
     limits: BTreeSet<(Duration, u64)>,
     /// Number of keys that have been assigned.
     counted: u64,
+    /// For a clock in real time: when it was created.
+    created: Option<Instant>,
     /// For a driven clock: the sleeping tasks by the time at which they wake up.
     sleepers: Option<BTreeMap<(Duration, u64), Waker>>,
 }
@@ -81,6 +82,19 @@ impl FakeClock {
             ..Hands::default()
         };
         Self(Arc::new(Mutex::new(hands)))
+    }
+
+    /// Creates a clock that also moves with the system's, and shows its time of day.
+    pub(super) fn in_real_time() -> Self {
+        let hands = Hands {
+            created: Some(Instant::now()),
+            ..Hands::default()
+        };
+        Self(Arc::new(Mutex::new(hands)))
+    }
+
+    fn is_in_real_time(&self) -> bool {
+        self.hands().created.is_some()
     }
 
     /// Moves a driven clock to the next time that somebody waits for, and wakes all tasks that wait for it. Returns
@@ -152,7 +166,8 @@ impl FakeClock {
 
     /// Time since the clock was created.
     pub fn elapsed(&self) -> Duration {
-        self.hands().elapsed
+        let hands = self.hands();
+        hands.elapsed + hands.created.map_or(Duration::ZERO, |created| created.elapsed())
     }
 }
 
@@ -165,7 +180,11 @@ pub(super) fn wall_time(elapsed: Duration) -> Timestamp {
 #[async_trait]
 impl Clock for FakeClock {
     fn now(&self) -> Timestamp {
-        let now = wall_time(self.elapsed());
+        let now = if self.is_in_real_time() {
+            Timestamp::now()
+        } else {
+            wall_time(self.elapsed())
+        };
         now.saturating_add(self.hands().set_on).unwrap_or(now)
     }
 
@@ -185,6 +204,9 @@ impl Clock for FakeClock {
     /// The fakes never take real time. So work that is not done after this many turns waits for something that never
     /// happens.
     async fn expire(&self, time: Duration) {
+        if self.is_in_real_time() {
+            return tokio::time::sleep(time).await;
+        }
         if self.is_driven() {
             return self.sleep(time).await;
         }

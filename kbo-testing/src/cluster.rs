@@ -2,10 +2,20 @@
 //! kbo must never do.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use kbo_core::ids::{ClusterId, NodeName, RunId};
+use kbo_core::inventory::{Cluster, Dataset, Member, Role};
+use kbo_core::manifest::BackupKind;
+use kbo_core::orchestrator::{Orchestrator, Settings};
+use kbo_core::plan::{Mode, Prior};
+use kbo_core::ports::deadlines::DeadlineNode;
+use kbo_core::ports::node::{BrokerState, ContainerState, LinkProbe, NodeTransport, Owner};
+use kbo_core::run::cancel::Cancel;
+use serde_json::json;
 
 use super::clock::FakeClock;
 use super::faults::Faults;
@@ -15,14 +25,6 @@ use super::node::FakeNode;
 use super::shape::Shape;
 use super::state::{Files, Image, NodeState};
 use super::store::MemoryStore;
-use kbo_core::cancel::Cancel;
-use kbo_core::ids::{ClusterId, NodeName, RunId};
-use kbo_core::inventory::{Cluster, Dataset, Member, Role};
-use kbo_core::manifest::BackupKind;
-use kbo_core::orchestrator::{Orchestrator, Settings};
-use kbo_core::plan::{Mode, Prior};
-use kbo_core::ports::deadlines::DeadlineNode;
-use kbo_core::ports::node::{BrokerState, ContainerState, LinkProbe, NodeTransport, Owner};
 
 /// Cluster id of all fake clusters.
 const CLUSTER_ID: &str = "AkU3OEVBNTcwNTJENDM2Qk";
@@ -44,6 +46,7 @@ pub(super) struct World {
     pub(super) violations: Vec<String>,
     /// Actions on the nodes, with their times.
     pub(super) deeds: Vec<(Duration, String)>,
+    pub(super) stops_and_starts: Vec<String>,
     /// When the first of the stops under way comes to its end.
     pub(super) settles_at: Duration,
     /// Until then no controller leads.
@@ -85,6 +88,25 @@ impl FakeCluster {
         Self::on(shape, FakeClock::default())
     }
 
+    /// Creates a cluster for `Kbo`, which goes by the system's clock. A start then takes some seconds.
+    pub fn in_real_time(shape: Shape) -> Self {
+        Self::on(shape, FakeClock::in_real_time())
+    }
+
+    /// A kbo.toml with the nodes of this cluster, and a store in this folder.
+    pub fn kbo_toml(&self, store: &Path) -> String {
+        let mut text = format!(
+            "cluster.name = 'fake'\nstorage.cold = {}\n",
+            json!(store.to_string_lossy())
+        );
+        for node in self.cluster.start_order() {
+            let (name, role, config, data) = (&node.name, json!(node.role), json!(node.config), json!(node.data));
+            text += &format!("[[node]]\nname = '{name}'\nrole = {role}\nhost = '{name}.invalid'\n");
+            text += &format!("config = {config}\ndata = {data}\n");
+        }
+        text
+    }
+
     fn on(shape: Shape, clock: FakeClock) -> Self {
         let cluster = shape.cluster();
         let nodes = cluster.members().zip(1..);
@@ -107,6 +129,7 @@ impl FakeCluster {
             anonymous_producers: vec![],
             violations: vec![],
             deeds: vec![],
+            stops_and_starts: vec![],
             settles_at: Duration::MAX,
             elects_until: Duration::ZERO,
             gathers_until: Duration::ZERO,
@@ -340,6 +363,11 @@ impl FakeCluster {
     /// The time at which a node's container entered its current state, by the cluster's clock.
     pub fn since(&self, name: &NodeName) -> Duration {
         self.world().nodes[name].since
+    }
+
+    /// The stops and starts so far, in order: `stop b1`, `start b1`.
+    pub fn stops_and_starts(&self) -> Vec<String> {
+        self.world().stops_and_starts.clone()
     }
 
     /// The state of every container.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::cluster::{FakeCluster, World};
-use super::state::{NodeState, Work};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, Probe};
-use kbo_core::streams::STATE;
+use kbo_core::restore::streams::STATE;
+
+use super::cluster::{FakeCluster, World};
+use super::state::{NodeState, Work};
 
 impl FakeCluster {
     /// The companions that have run on while Kafka's data were exchanged, and so hold a state that Kafka no longer has.

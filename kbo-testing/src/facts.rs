@@ -1,18 +1,18 @@
 //! Facts about a node of the fake cluster.
 
 use jiff::Timestamp;
-
-use super::clock::wall_time;
-use super::packing::size_of;
-use super::state::{Image, NodeState};
-use kbo_core::hazard::{Doubt, StartRisk, Suspicion};
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
     ContainerFacts, ContainerState, DirFacts, EngineFacts, FactsRequest, KafkaDir, KafkaSetup, LeaseFacts, LinkProbe,
     LogDirFacts, LogDirLock, MetaProperties, Mount, NodeError, NodeErrorKind, NodeFacts, Presence, TopicSettings,
 };
-use kbo_core::streams::StreamsState;
+use kbo_core::restore::streams::StreamsState;
+use kbo_core::run::hazard::{Doubt, StartRisk, Suspicion};
+
+use super::clock::wall_time;
+use super::packing::size_of;
+use super::state::{Image, NodeState};
 
 /// Where a fake companion has the state of its Streams application.
 pub(super) const STATE_DIR: &str = "/tmp/kafka-streams/app";

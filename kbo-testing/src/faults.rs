@@ -5,11 +5,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kbo_core::ports::clock::Clock;
+use kbo_core::ports::node::NodeErrorKind;
 use tokio::sync::Notify;
 
 use super::FakeClock;
-use kbo_core::ports::clock::Clock;
-use kbo_core::ports::node::NodeErrorKind;
 
 /// The time at which a fault occurs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +62,8 @@ impl fmt::Debug for Effect {
 #[derive(Debug, Default)]
 struct Inner {
     planned: Vec<(usize, Moment, Effect)>,
+    /// Faults for the next operation of a name, as `operations` has it.
+    awaited: BTreeMap<String, Effect>,
     operations: Vec<String>,
     dead: BTreeSet<String>,
     frozen: BTreeSet<String>,
@@ -102,6 +104,13 @@ impl Faults {
         self
     }
 
+    /// Adds a fault before the next call of a method of a node, such as `snapshot` or `stop`.
+    #[must_use]
+    pub fn at(self, node: &str, method: &str, effect: Effect) -> Self {
+        self.inner().awaited.insert(format!("{node}: {method}"), effect);
+        self
+    }
+
     /// From now on, no operation of `who` returns.
     pub fn freeze(&self, who: &str) {
         self.inner().frozen.insert(who.to_owned());
@@ -136,6 +145,7 @@ impl Faults {
     pub fn mend(&self) {
         let mut inner = self.inner();
         inner.planned.clear();
+        inner.awaited.clear();
         inner.dead.clear();
         inner.frozen.clear();
         inner.frozen_engines.clear();
@@ -150,13 +160,19 @@ impl Faults {
         let now = self.clock.elapsed();
         let (ticket, is_dead, is_frozen) = {
             let mut inner = self.inner();
-            inner.operations.push(format!("{who}: {what}"));
+            let (at, operation) = (inner.operations.len(), format!("{who}: {what}"));
+            let awaited = inner.awaited.remove(&operation);
+            inner.planned.extend(awaited.map(|effect| (at, Moment::Before, effect)));
+            inner.operations.push(operation);
             let ticket = Ticket {
-                at: inner.operations.len() - 1,
+                at,
                 who: who.to_owned(),
             };
             let is_away = inner.away.get(who).is_some_and(|until| now < *until);
-            let is_engines = matches!(what, "look" | "facts" | "stop" | "start" | "kafka" | "container");
+            let is_engines = matches!(
+                what,
+                "look" | "facts" | "stop" | "start" | "kafka" | "container" | "probe" | "serving"
+            );
             let is_frozen = inner.frozen.contains(who) || is_engines && inner.frozen_engines.contains(who);
             (ticket, inner.dead.contains(who) || is_away, is_frozen)
         };

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-
-use super::faults::{Faults, Moment, Ticket};
 use kbo_core::ports::decorator::{Ask, Asked, Decorator};
 use kbo_core::ports::node::*;
-use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
+
+use super::faults::{Faults, Moment, Ticket};
 
 /// A decorator that triggers planned faults before, during or after the operations of another node.
 pub struct FaultyNode {
@@ -130,11 +129,7 @@ impl<'s> ByteSink for Striking<'_, 's, dyn ByteSink + 's> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.inquire(Inquiry::Chunks(query)).await?.try_into()
-    }
-
-    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
-        self.stream.inquire(inquiry).await
+        self.stream.ask(query).await
     }
 }
 

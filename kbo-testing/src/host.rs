@@ -10,18 +10,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-
-use super::clock::breathe;
-use super::cluster::{FakeCluster, World};
-use super::containers;
-use super::facts;
-use super::fencing::take;
-use super::lease::swap_back;
-use super::packing::{pack, sha256, size_of, unpack};
-use super::previous::Keep;
-use super::sim::Seat;
-use super::state::{NodeState, Work};
-use super::stream::CHUNK;
 use kbo_core::agent::Host;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::{Companion, Dataset, Role};
@@ -31,6 +19,17 @@ use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+
+use super::clock::breathe;
+use super::cluster::{FakeCluster, World};
+use super::fencing::take;
+use super::lease::swap_back;
+use super::packing::{pack, sha256, size_of, unpack};
+use super::previous::Keep;
+use super::sim::Seat;
+use super::state::{NodeState, Work};
+use super::stream::CHUNK;
+use super::{containers, facts};
 
 /// Time that a node takes to exchange the contents of its mount points.
 const ENTRY_BY_ENTRY: Duration = Duration::from_secs(1);
@@ -518,6 +517,6 @@ impl Host for FakeHost {
 fn stream_failed(error: StreamError) -> NodeError {
     match error {
         StreamError::Interrupted => NodeError::new(NodeErrorKind::Interrupted, "interrupted"),
-        error => NodeError::new(NodeErrorKind::Io, kbo_core::report::chain(&error)),
+        error => NodeError::new(NodeErrorKind::Io, kbo_core::run::report::chain(&error)),
     }
 }

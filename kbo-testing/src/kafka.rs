@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use super::cluster::World;
-use super::state::NodeState;
 use kbo_core::ids::NodeName;
 use kbo_core::ports::kafka::RECENT;
 use kbo_core::ports::node::{
     BrokerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
 };
 use kbo_core::ports::topics::PartitionName;
+
+use super::cluster::World;
+use super::state::NodeState;
 
 impl World {
     fn controllers(&self) -> impl Iterator<Item = &NodeState> {
@@ -57,7 +58,7 @@ impl World {
             _ if !node.is_broker() => Err(NodeError::new(NodeErrorKind::State, format!("{name} is not a broker"))),
             _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".to_owned())),
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
-            KafkaQuestion::Entrances => Ok(KafkaAnswer::Entrances(Default::default())),
+            KafkaQuestion::ClientEndpoints => Ok(KafkaAnswer::ClientEndpoints(Default::default())),
             KafkaQuestion::AnonymousWrites => Ok(KafkaAnswer::AnonymousWrites(self.anonymous_writes(now))),
             KafkaQuestion::Brokers => Ok(KafkaAnswer::Brokers(self.brokers(now))),
             KafkaQuestion::Partitions => Ok(KafkaAnswer::Partitions(self.partitions_at(now))),

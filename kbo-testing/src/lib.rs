@@ -1,5 +1,7 @@
 //! Test utilities for kbo and for tools that embed it: a fake clock, an in-memory store, a cluster with realistic
 //! behaviour, faults at any operation, mocks of the ports, and the suite that every transport must pass.
+//!
+//! `docs/fake-cluster.md` shows how to use it.
 
 mod clock;
 mod cluster;

@@ -3,14 +3,15 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use mockall::mock;
-
 use kbo_core::ids::{BackupId, NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
+use kbo_core::ports::data::reuse::{ReuseReport, ReuseRequest};
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use mockall::mock;
 
 mock! {
     /// A mock of a node with all of its ports. What `expect_archive` returns first are the bytes that go into the sink; what
@@ -27,6 +28,8 @@ mock! {
         pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotReport, NodeError>;
         /// Returns the bytes to send, and the report.
         pub fn archive(&self, request: &ArchiveRequest) -> Result<(Vec<u8>, ArchiveReport), NodeError>;
+        /// See the method of the port.
+        pub fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError>;
         /// Also receives the bytes from the source.
         pub fn stage(&self, request: &StageRequest, bytes: Vec<u8>) -> Result<StageReport, NodeError>;
         /// See the method of the port.
@@ -49,6 +52,7 @@ mock! {
         async fn stop(&self, request: &StopRequest) -> Result<StopOutcome, NodeError>;
         async fn start(&self) -> Result<StartOutcome, NodeError>;
         async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError>;
+        async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError>;
     }
 
     #[async_trait]
@@ -57,6 +61,7 @@ mock! {
         async fn quorum_setup(&self, properties: &str) -> Result<QuorumSetup, NodeError>;
         async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError>;
         async fn listeners(&self, handshake: bool) -> Result<Vec<ListenerFacts>, NodeError>;
+        async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError>;
     }
 
     #[async_trait]
@@ -101,6 +106,10 @@ impl NodeData for MockNodeTransport {
         let (bytes, report) = self.archive(request)?;
         sink.write(Bytes::from(bytes)).await.map_err(broken)?;
         Ok(report)
+    }
+
+    async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        self.reuse(request)
     }
 
     async fn stage(&self, request: &StageRequest, source: &mut dyn ByteSource) -> Result<StageReport, NodeError> {

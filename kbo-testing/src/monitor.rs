@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use kbo_core::machine::Phase;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent};
+use kbo_core::run::machine::Phase;
 
 /// Records every event. Clones share the record.
 #[derive(Debug, Clone, Default)]

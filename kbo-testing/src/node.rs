@@ -6,6 +6,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use kbo_core::agent::Host as _;
+use kbo_core::ids::{NodeName, RunId};
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::clock::Clock;
+use kbo_core::ports::data::reuse::{ReuseReport, ReuseRequest};
+use kbo_core::ports::listener::ListenerFacts;
+use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
+use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 use self::session::Session;
 use super::clock::breathe;
@@ -13,14 +22,6 @@ use super::cluster::{FakeCluster, World};
 use super::facts;
 use super::host::FakeHost;
 use super::state::{Lease as Promise, NodeState};
-use kbo_core::agent::Host as _;
-use kbo_core::ids::{NodeName, RunId};
-use kbo_core::inventory::Dataset;
-use kbo_core::ports::clock::Clock;
-use kbo_core::ports::listener::ListenerFacts;
-use kbo_core::ports::node::*;
-use kbo_core::ports::operations::Extension;
-use kbo_core::ports::stream::{ByteSink, ByteSource};
 
 /// Grace period of a lease until a stop sets another one.
 const GRACE: Duration = Duration::from_secs(120);
@@ -63,11 +64,6 @@ impl FakeNode {
             return Err(NodeError::lease_lost(&self.host.name, &run));
         }
         Ok(world)
-    }
-
-    async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
-        drop(self.world().await?);
-        request.perform(&self.host).await
     }
 
     fn session(&self) -> MutexGuard<'_, Session> {
@@ -144,8 +140,6 @@ impl FakeNode {
 
 #[async_trait]
 impl Fence for FakeNode {
-    kbo_core::forward_extensions!(Fence);
-
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         {
             let mut world = self.world().await?;
@@ -166,7 +160,10 @@ impl Named for FakeNode {
 
 #[async_trait]
 impl NodeData for FakeNode {
-    kbo_core::forward_extensions!(NodeData);
+    async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        drop(self.world().await?);
+        self.host.reuse(request).await
+    }
 
     async fn facts(&self, request: &FactsRequest) -> Result<NodeFacts, NodeError> {
         let mut world = self.world().await?;
@@ -241,7 +238,10 @@ impl NodeData for FakeNode {
 
 #[async_trait]
 impl NodeContainer for FakeNode {
-    kbo_core::forward_extensions!(NodeContainer);
+    async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError> {
+        drop(self.world().await?);
+        self.host.probe(request).await
+    }
 
     async fn look(&self) -> Result<ContainerNow, NodeError> {
         drop(self.world().await?);
@@ -297,7 +297,10 @@ impl NodeContainer for FakeNode {
 
 #[async_trait]
 impl NodeKafka for FakeNode {
-    kbo_core::forward_extensions!(NodeKafka);
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        drop(self.world().await?);
+        self.host.serving(request).await
+    }
 
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         drop(self.world().await?);
@@ -322,8 +325,6 @@ impl NodeKafka for FakeNode {
 
 #[async_trait]
 impl NodeFiles for FakeNode {
-    kbo_core::forward_extensions!(NodeFiles);
-
     async fn files(&self, request: &FilesRequest) -> Result<FilesReport, NodeError> {
         request.check()?;
         drop(self.world().await?);

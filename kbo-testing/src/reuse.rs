@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::DirRecord;
-use kbo_core::ports::data::reuse::{CatalogFile, ReuseReport, ReuseRequest, Scrutiny, Selection};
+use kbo_core::ports::data::reuse::{CatalogFile, CompareMode, ReuseReport, ReuseRequest, Selection};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::host::{state, work};
@@ -70,7 +70,7 @@ impl NodeState {
             if file.stable_offset.is_some() {
                 *report.linked.entry(dir).or_default() += file.size();
             }
-            if request.scrutiny != Scrutiny::Estimate {
+            if request.scrutiny != CompareMode::Estimate {
                 work(self, &request.run);
                 let reused = self.reused(&request.run);
                 reused.held.insert(file.path.clone(), bytes.to_vec());

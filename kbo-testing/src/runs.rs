@@ -1,10 +1,10 @@
 //! Records of runs and backups.
 
 use jiff::Timestamp;
+use kbo_core::backups::last_run::{RunKind, RunRecord};
 use kbo_core::ids::BackupId;
-use kbo_core::last_run::{RunKind, RunRecord};
 use kbo_core::manifest::{BackupKind, Consistency, FORMAT, Manifest};
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 
 /// The record of a configuration backup of the cluster `dev`. A test changes the fields that it is about.
 ///

@@ -11,7 +11,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind
 use kbo_core::ports::serving::{
     Batches, FeatureRanges, GroupState, LiveTopic, NodeSettings, Recipient, ServingAnswer, ServingRequest,
 };
-use kbo_core::served::Expectation;
+use kbo_core::restore::served::Expectation;
 use kbo_core::topics::{Assigned, Committed, Holdings, Metadata, Replica, Segment, TopicMetadata};
 
 use super::cluster::{FakeCluster, World};

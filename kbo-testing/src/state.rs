@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::SignedDuration;
-
-use super::clock::wall_time;
-use super::fencing::Fencing;
-use super::files::FilesDir;
-use kbo_core::hazard::{Hazard, StartRisk};
 use kbo_core::ids::{ClusterId, NodeName, RunId};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::ports::node::{
     Claim, CleanRequest, ContainerNow, ContainerState, Incarnation, LinkProbe, Owner, StartedAlone, TopicSetup,
 };
+use kbo_core::run::hazard::{Hazard, StartRisk};
+
+use super::clock::wall_time;
+use super::fencing::Fencing;
+use super::files::FilesDir;
 
 /// The files of a directory by path.
 pub type Files = BTreeMap<String, Vec<u8>>;
@@ -101,7 +101,7 @@ pub struct NodeState {
     pub(super) companion: Option<i32>,
     /// Other containers that write to a companion's directories, as (directory, container).
     pub sharers: Vec<(String, String)>,
-    /// The stores of a companion's Streams application, if it has one. Their content is in `live`, as [`STATE`](kbo_core::streams::STATE).
+    /// The stores of a companion's Streams application, if it has one. Their content is in `live`, as [`STATE`](kbo_core::restore::streams::STATE).
     pub streams: Option<std::collections::BTreeSet<String>>,
     /// Containers in its network namespace.
     pub guests: Vec<String>,

@@ -8,24 +8,23 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-
-use self::control::JournalState;
-use self::lock::Locks;
-use super::clock::breathe;
-use super::faults::{Faults, Moment, Ticket};
-use super::packing::sha256;
-use super::stream::BytesSource;
+use kbo_core::backups::last_run::{LastRuns, RunKind};
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::last_run::{LastRuns, RunKind};
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use kbo_core::run::journal::Entry;
 
+use self::control::JournalState;
 pub use self::control::Unreadable;
+use self::lock::Locks;
 pub use self::lock::Uncontested;
+use super::clock::breathe;
+use super::faults::{Faults, Moment, Ticket};
+use super::packing::sha256;
+use super::stream::BytesSource;
 
 const SIZE: u64 = 1 << 40;
 
@@ -55,8 +54,8 @@ struct Content {
     journals: BTreeMap<RunId, JournalState>,
     locks: BTreeMap<String, Locks>,
     adopted: BTreeMap<ClusterName, ClusterId>,
-    restores: BTreeMap<ClusterName, kbo_core::hold::Restores>,
-    accepted: BTreeMap<ClusterName, kbo_core::lineage::Acceptance>,
+    restores: BTreeMap<ClusterName, kbo_core::restore::hold::Restores>,
+    accepted: BTreeMap<ClusterName, kbo_core::backups::lineage::Acceptance>,
     last: BTreeMap<(ClusterName, RunKind), LastRuns>,
     written: u64,
     room: Option<u64>,
@@ -408,7 +407,7 @@ impl ByteSource for FaultySource {
 fn stream_error(error: StoreError) -> StreamError {
     StreamError::Io {
         context: "the store".to_owned(),
-        source: std::io::Error::other(kbo_core::report::chain(&error)),
+        source: std::io::Error::other(kbo_core::run::report::chain(&error)),
     }
 }
 

@@ -4,10 +4,10 @@ use std::collections::{HashSet, VecDeque};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-
-use super::clock::breathe;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
+
+use super::clock::breathe;
 
 /// Maximum size of a chunk in bytes. It is small, so that even small archives consist of several chunks.
 pub(super) const CHUNK: usize = 256;
@@ -48,6 +48,7 @@ impl ByteSink for ChunkSink {
         Ok(match query {
             Query::Offer(chunks) => Response::Wanted(chunks.iter().map(|chunk| self.chunks.insert(*chunk)).collect()),
             Query::Hints(_) => Response::Hints(vec![]),
+            _ => Response::Nothing,
         })
     }
 }

@@ -12,9 +12,9 @@
 
 use std::time::Instant;
 
-use kbo_transport::carrier::{AgentPipe, Carrier};
-use kbo_transport::docker::DockerCarrier;
-use kbo_transport::ssh::SshCarrier;
+use kbo_transport::carriers::docker::DockerCarrier;
+use kbo_transport::carriers::ssh::SshCarrier;
+use kbo_transport::carriers::{AgentPipe, Carrier};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[path = "../tests/docker_carrier/node.rs"]

@@ -1,45 +1,24 @@
-//! Access to nodes: one agent, several carriers.
+//! The way from the central machine to a node's agent.
 //!
-//! | module | holds | imports |
-//! |---|---|---|
-//! | [`kafka`] | the Kafka client, and what reads a node's configuration | |
-//! | `engine_api` | uses of a container engine's API that several modules share | |
-//! | `kubernetes` | the same for Kubernetes | `kafka` |
-//! | [`node`] | [`node::LocalNode`], the only code that changes a node's files and its container | `kafka`, `engine_api`, `kubernetes` |
-//! | [`carriers`] | SSH, Docker, kubectl and a child process: each starts the agent on a node and opens a pair of byte streams to it | `node`, `engine_api`, `kubernetes` |
-//! | [`agent`] | the protocol over those streams, its client and its server | `node`, `carriers`, `kafka`, `kubernetes` |
-//! | [`survey`] | finds the Kafka containers of a machine | all above but `agent` |
-//! | [`drill`] | the sandbox of a rehearsal | `carriers`, `kafka` |
-//! | `branch` | the container of branches | all above |
+//! | Module | Holds |
+//! |---|---|
+//! | [`engine_api`], [`kubernetes`], [`systemd`] | clients of what runs Kafka. The agent uses them too |
+//! | [`carriers`] | SSH, Docker, kubectl and a child process: each starts the agent and opens a pair of byte streams to it |
+//! | [`agent`] | the protocol on those streams, and its client |
+//! | [`survey`] | finds the Kafka containers of an engine, and the pods of a namespace |
 //!
-//! The feature `librdkafka`, which is on by default, builds the producer that replays records.
+//! This crate is internal to kbo, and changes in any release. Programs use the crate `kbo`.
 
-#![cfg_attr(
-    not(target_os = "linux"),
-    allow(
-        dead_code,
-        unused_imports,
-        reason = "the servers on nodes and in containers are compiled only for Linux"
-    )
-)]
+#![expect(missing_docs, reason = "here `pub` only means that another crate of kbo uses it")]
 
 pub mod agent;
-#[doc(hidden)]
-pub mod branch;
 pub mod carriers;
-pub mod drill;
-mod engine_api;
-pub mod kafka;
-#[doc(hidden)]
+pub mod engine_api;
 pub mod kubernetes;
-mod linked;
-pub mod node;
+pub mod linked;
 pub mod survey;
-mod system_clock;
-
-// Released paths.
-pub use carriers::{self as carrier, docker, process, ssh};
-pub use node as local;
+pub mod system_clock;
+pub mod systemd;
 
 pub use system_clock::SystemClock;
 

@@ -72,7 +72,7 @@ fn loader(file: &File) -> Option<PathBuf> {
 }
 
 /// The arguments with which `/proc/self/exe` runs a command of this program. Over SSH that file may be the loader.
-pub(crate) fn own_arguments(command: &str) -> Vec<OsString> {
+pub fn own_arguments(command: &str) -> Vec<OsString> {
     let line = fs::read("/proc/self/cmdline").unwrap_or_default();
     let words: Vec<&OsStr> = line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
     match words[..] {

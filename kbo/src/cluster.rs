@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::{DirStore, ProcessStore};
-use kbo_archive::writer::Options;
-use kbo_core::belonging::Identity;
-use kbo_core::cancel::Cancel;
+use kbo_core::backups::belonging::Identity;
+use kbo_core::backups::lineage::History;
 use kbo_core::config::{Access, Config};
 use kbo_core::ids::{BackupName, ClusterName, NodeName, RunId};
 use kbo_core::inventory::Dataset;
-use kbo_core::kept::Kept;
-use kbo_core::lineage::History;
 use kbo_core::manifest::{BackupKind, NodeRecord};
 use kbo_core::orchestrator::{
     CreateRequest, Formatting, KeptData, Orchestrator, Prepared, RestoreRequest, Rotation, RotationRequest,
@@ -21,22 +19,23 @@ use kbo_core::plan::Prior;
 use kbo_core::ports::node::{NodeError, NodeTransport};
 use kbo_core::ports::store::Listed;
 use kbo_core::preflight::Finding;
+use kbo_core::restore::replaced::Kept;
+use kbo_core::run::cancel::Cancel;
 use kbo_core::text::human;
 
-use crate::backup::Restore;
-use crate::backups::local_store::LocalStore;
+use crate::access::program::Program;
+use crate::catalog::local_store::LocalStore;
+use crate::catalog::stores::Stores;
 use crate::error::{Error, unless_interrupted};
 use crate::event::{Event, Watch};
-use crate::plan::Plan;
-use crate::program::Program;
-use crate::serving::of_files;
-use crate::stores::Stores;
+use crate::runs::backup::Restore;
+use crate::runs::plan::Plan;
+use crate::runs::serving::of_files;
 
 /// A cluster and its store, opened by [`Kbo::open`](crate::Kbo::open). Clones refer to the same cluster.
 ///
 /// [`Kafka`](crate::Kafka) has the usual work in one call each. The methods here change nothing, unless they say that they take the lock.
-/// Changing nodes or backups needs a lock: [`Session`](crate::Session) for runs,
-/// [`StoreSession`](crate::StoreSession) for the store alone.
+/// A run needs the lock of a [`Session`](crate::Session).
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Inner>);
 
@@ -49,11 +48,13 @@ pub(crate) struct Inner {
     pub(crate) store: ProcessStore,
     /// The store and the repository, if there is one: the orchestrator's store of backups.
     pub(crate) stores: Stores,
-    pub(crate) node_monitor: Arc<crate::transports::NodeMonitor>,
+    pub(crate) node_monitor: Arc<crate::access::transports::NodeMonitor>,
     pub(crate) watch: Watch,
     pub(crate) program: Program,
     /// For further logins to the nodes.
     pub(crate) passphrases: crate::Passphrases,
+    /// Those that the program has given in place of the configured ones.
+    pub(crate) own_transports: crate::access::transports::Transports,
     /// False if only the store was opened.
     pub(crate) has_nodes: bool,
     /// The name that new backups get.
@@ -72,11 +73,13 @@ impl Cluster {
     }
 
     /// The transports to its nodes, for operations that this crate does not offer.
+    #[doc(hidden)]
     pub fn nodes(&self) -> &BTreeMap<NodeName, Arc<dyn NodeTransport>> {
         &self.0.nodes
     }
 
     /// The store and the repository as one port, for what [`Self::catalog`] has no function for.
+    #[doc(hidden)]
     pub fn stores(&self) -> &Stores {
         &self.0.stores
     }
@@ -85,23 +88,24 @@ impl Cluster {
     /// disk that hangs can be given up.
     ///
     /// It lacks the backups in the repository, and cannot verify deeply: use [`Self::catalog`] for backups.
+    #[doc(hidden)]
     pub fn store(&self) -> &ProcessStore {
         &self.0.store
     }
 
     /// The same store, accessed by this process, and likewise without the repository. [`Self::catalog`] has all backups.
-    pub fn local_store(&self) -> LocalStore {
+    pub(crate) fn local_store(&self) -> LocalStore {
         LocalStore(DirStore::new(&self.0.config.storage.cold))
     }
 
     /// The repository, if there is one, accessed by this process as [`local_store`](Self::local_store) is.
-    pub fn local_repository(&self) -> Option<kbo_repository::Store> {
+    pub(crate) fn local_repository(&self) -> Option<kbo_repository::Store> {
         let settings = self.0.config.storage.repository.as_ref()?;
         Some(kbo_repository::Store::new(settings, self.0.config.cluster_name.clone()))
     }
 
     /// How archives outside the repository are compressed, according to `[archive]`.
-    pub fn compression(&self) -> Options {
+    pub(crate) fn compression(&self) -> Options {
         let settings = &self.0.config.settings;
         Options {
             level: settings.level,
@@ -110,6 +114,7 @@ impl Cluster {
     }
 
     /// Ends a run early. The first request undoes the run and ends it, the second does so in a hurry.
+    #[doc(hidden)]
     pub fn cancel(&self) -> &Cancel {
         &self.0.orchestrator.cancel
     }
@@ -135,14 +140,9 @@ impl Cluster {
 
     /// The same with [abridged](kbo_core::manifest::Manifest::abridged) manifests, which is quick even for thousands.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// println!("{} backups", cluster.overview().await?.len());
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// As for [`Self::backups`].
+    #[doc(hidden)]
     pub async fn overview(&self) -> Result<Vec<Listed>, Error> {
         let mut listed = self.0.orchestrator.store.overview().await?;
         self.settle_names(&mut listed);
@@ -151,45 +151,20 @@ impl Cluster {
 
     /// The identity that distinguishes this cluster's backups from those of other clusters.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let listed = cluster.backups().await?;
-    /// println!("{:?}", cluster.identity(&listed).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// Fails if the store's note of the cluster id cannot be read.
+    #[doc(hidden)]
     pub async fn identity(&self, listed: &[Listed]) -> Result<Identity, Error> {
         Ok(self.0.orchestrator.identity(listed).await?)
     }
 
     /// The reformats between the cluster's backups, and the backups that are kept because of them.
-    ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let listed = cluster.backups().await?;
-    /// let history = cluster.history(&listed, &cluster.identity(&listed).await?).await;
-    /// println!("{} backups are kept until `kbo adopt`", history.spared().len());
-    /// # Ok(()) }
-    /// ```
-    pub async fn history<'a>(&self, listed: &'a [Listed], identity: &Identity) -> History<'a> {
+    pub(crate) async fn history<'a>(&self, listed: &'a [Listed], identity: &Identity) -> History<'a> {
         self.0.orchestrator.history(listed, identity).await
     }
 
     /// The state of every node, and those that could not be queried. [`Self::status`] has the companions too.
-    ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let (states, unreachable) = cluster.states().await;
-    /// for (node, state) in &states {
-    ///     println!("{node}: {state}");
-    /// }
-    /// for (node, error) in &unreachable {
-    ///     println!("{node}: {error}");
-    /// }
-    /// # Ok(()) }
-    /// ```
+    #[doc(hidden)]
     pub async fn states(&self) -> (Prior, Vec<(NodeName, NodeError)>) {
         let (mut states, mut errors) = self.0.orchestrator.states().await;
         states.retain(|name, _| self.nodes().contains_key(name));
@@ -198,26 +173,12 @@ impl Cluster {
     }
 
     /// The nodes that a dead run has frozen and not thawed, with that run. [`Cluster::recover`] thaws them.
-    ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// if !cluster.left_frozen().await.is_empty() {
-    ///     cluster.recover().await?;
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn left_frozen(&self) -> BTreeMap<NodeName, RunId> {
+    pub(crate) async fn left_frozen(&self) -> BTreeMap<NodeName, RunId> {
         self.0.orchestrator.left_frozen().await
     }
 
     /// Data that restores have replaced and the nodes still keep, and the nodes for which this is unknown.
-    ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let (kept, _unknown) = cluster.kept().await;
-    /// println!("{} restores can be taken back", kept.iter().filter(|kept| kept.complete).count());
-    /// # Ok(()) }
-    /// ```
+    #[doc(hidden)]
     pub async fn kept(&self) -> KeptData {
         self.0.orchestrator.kept().await
     }
@@ -227,6 +188,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if nothing of the run is kept, or if none is given and there are several.
+    #[doc(hidden)]
     pub async fn discardable(
         &self,
         of: Option<&RunId>,
@@ -252,17 +214,9 @@ impl Cluster {
 
     /// Whether a dead run left something to undo. Locking the cluster undoes it first.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// if cluster.needs_recovery().await? {
-    ///     println!("{}", cluster.recover().await?);
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// Fails if the store cannot be read.
-    pub async fn needs_recovery(&self) -> Result<bool, Error> {
+    pub(crate) async fn needs_recovery(&self) -> Result<bool, Error> {
         Ok(self.0.orchestrator.needs_recovery().await?)
     }
 
@@ -397,9 +351,10 @@ impl Cluster {
             other_cluster: restore.other_cluster,
             previous: restore.previous,
             kafka_only: restore.kafka_only,
+            replaces_config: restore.replaces_config,
         };
         let orchestrator = &self.orchestrator_with(&with_data);
-        let preparing = orchestrator.prepare_restore_with(request, restore.replaces_config);
+        let preparing = orchestrator.prepare_restore(request);
         let reading = async {
             match known {
                 None if has_data => self.expectation(&backup.id).await,
@@ -436,85 +391,55 @@ impl Cluster {
     /// Plans to bring back data that a restore replaced and the nodes still keep. `of` is the run that replaced them;
     /// it can be left out if there is only one.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// println!("{}", cluster.plan_return(None).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// As for [`Self::plan_backup`].
+    #[doc(hidden)]
     pub async fn plan_return(&self, of: Option<&RunId>) -> Result<Plan, Error> {
         self.planned(self.0.orchestrator.prepare_go_back(of)).await
     }
 
     /// Plans to create and start missing containers.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// use kbo::kbo_core::orchestrator::CreateRequest;
-    ///
-    /// let request = CreateRequest::new(kbo::containers::bodies(cluster.config())?);
-    /// println!("{}", cluster.plan_create(&request).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// As for [`Self::plan_backup`].
+    #[doc(hidden)]
     pub async fn plan_create(&self, request: &CreateRequest) -> Result<Plan, Error> {
         self.planned(self.0.orchestrator.prepare_create(request)).await
     }
 
     /// Plans to stop nodes and remove their containers. Their data are kept.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// println!("{}", cluster.plan_remove(&[], false).await?);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// As for [`Self::plan_backup`].
+    #[doc(hidden)]
     pub async fn plan_remove(&self, nodes: &[NodeName], force: bool) -> Result<Plan, Error> {
         self.planned(self.0.orchestrator.prepare_remove(nodes, force)).await
     }
 
-    /// Plans to format the log dirs of a stopped cluster. [`containers::formatting`](crate::containers::formatting)
+    /// Plans to format the log dirs of a stopped cluster. [`containers::formatting`](crate::runs::containers::formatting)
     /// makes the request.
-    ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let request = kbo::containers::formatting(cluster.config(), kbo::containers::new_cluster_id())?;
-    /// println!("{}", cluster.plan_format(&request).await?);
-    /// # Ok(()) }
-    /// ```
     ///
     /// # Errors
     /// As for [`Self::plan_backup`].
+    #[doc(hidden)]
     pub async fn plan_format(&self, request: &Formatting) -> Result<Plan, Error> {
         self.planned(self.0.orchestrator.prepare_format(request)).await
     }
 
     /// Plans a rotation: which backups it would delete now, and why the others are kept.
     ///
-    /// ```no_run
-    /// # async fn example(cluster: kbo::Cluster) -> Result<(), kbo::Error> {
-    /// let rotation = cluster.plan_rotation(&Default::default()).await?;
-    /// println!("{}", rotation.summary());
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// Fails if the store cannot be read.
-    pub async fn plan_rotation(&self, request: &RotationRequest) -> Result<Rotation, Error> {
+    pub(crate) async fn plan_rotation(&self, request: &RotationRequest) -> Result<Rotation, Error> {
         let policies = &self.0.config.retention;
-        Ok(self.0.orchestrator.plan_rotation_of(policies, request).await?)
+        Ok(self.0.orchestrator.plan_rotation(policies, request).await?)
     }
 
     /// What has changed in the containers since a plan was made. Check it after a prompt; a run checks by itself.
     ///
     /// # Errors
     /// Fails if it was interrupted.
+    #[doc(hidden)]
     pub async fn moved(&self, plan: &Plan) -> Result<Vec<Finding>, Error> {
         let orchestrator = self.orchestrator_of(plan);
         self.unless_interrupted(orchestrator.moved(&plan.prepared)).await
@@ -524,6 +449,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if it was interrupted.
+    #[doc(hidden)]
     pub async fn unless_interrupted<T>(&self, looking: impl Future<Output = T>) -> Result<T, Error> {
         unless_interrupted(self.cancel(), looking).await
     }

@@ -4,10 +4,10 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
-use kbo_core::cancel::{Cancel, Urgency};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::StreamError;
-use kbo_core::report::{Outcome, chain};
+use kbo_core::run::cancel::{Cancel, Urgency};
+use kbo_core::run::report::{Outcome, chain};
 
 /// Why an operation failed.
 ///
@@ -15,7 +15,7 @@ use kbo_core::report::{Outcome, chain};
 /// if another run holds the lock, [`Outcome::NeedsPerson`] if a node is down and kbo cannot start it, and so on.
 ///
 /// The message already names the causes. [`source`](std::error::Error::source) offers them as values, such as an [`std::io::Error`], or
-/// the [`Finding`](crate::types::Finding) or [`Failure`](crate::types::Failure) that ended a run. Two errors are equal if their fields are.
+/// the [`Finding`](kbo_core::preflight::Finding) or [`Failure`](kbo_core::run::report::Failure) that ended a run. Two errors are equal if their fields are.
 ///
 /// ```
 /// use kbo::{Error, Outcome};
@@ -82,12 +82,13 @@ impl Error {
 
     /// Replaces the hint if there is a new one.
     #[must_use]
-    pub fn maybe_hint(mut self, hint: Option<impl Into<String>>) -> Self {
+    pub(crate) fn maybe_hint(mut self, hint: Option<impl Into<String>>) -> Self {
         self.hint = hint.map(Into::into).or(self.hint);
         self
     }
 
     /// kbo.toml has no `[second]`.
+    #[doc(hidden)]
     pub fn no_second() -> Self {
         Self::usage("kbo.toml names no second repository")
             .hint("write repository and password_file under [second] (docs/repository.md), and under [storage] if it has none, then kbo --second repository init")

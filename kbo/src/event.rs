@@ -8,7 +8,7 @@ use kbo_core::ports::monitor::{Monitor, MonitorEvent};
 use kbo_core::ports::node::LeftUndone;
 
 use crate::error::Error;
-use crate::recovery::Recovery;
+use crate::runs::recovery::Recovery;
 
 /// What happens while a cluster is locked, recovered and worked on. The variants are in the order in which they
 /// occur.
@@ -84,7 +84,7 @@ pub(crate) trait OrWarn<T> {
 
 impl<T, E: std::error::Error> OrWarn<T> for Result<T, E> {
     fn or_warn(self, warnings: &mut Vec<String>, what: &str) -> Option<T> {
-        let warn = |error| warnings.push(format!("{what}: {}", kbo_core::report::chain(&error)));
+        let warn = |error| warnings.push(format!("{what}: {}", kbo_core::run::report::chain(&error)));
         self.map_err(warn).ok()
     }
 }

@@ -9,10 +9,10 @@ use kbo_core::plan::Mode;
 use kbo_core::preflight::Severity;
 use kbo_core::text::some_of;
 
-use crate::branch::{Branch, Branching, LIVE};
-use crate::discovery::{Choice, Located, locate};
 use crate::error::OrUsage;
-use crate::hooks::{HookReport, Job, RunKind};
+use crate::monitoring::hooks::{HookReport, Job, RunKind};
+use crate::sandboxes::branch::{Branch, Branching, LIVE};
+use crate::setup::discovery::{Choice, Located, locate};
 use crate::{Cluster, Error, Event, Kbo, Outcome, Report, Restore, Session, Wanted};
 
 /// A Kafka cluster that you back up, restore and reset with one call each.

@@ -1,7 +1,7 @@
 //! Backs up a whole Kafka cluster (KRaft), and puts it or a single topic back exactly: records, offsets, groups, users and settings.
 //!
 //! A cold backup stops the cluster for the time of a restart, and an instant one freezes it for some milliseconds. Kafka may run in a
-//! Compose project, in containers or as systemd services, here or over SSH. This crate has every feature of the command line `kbo`.
+//! Compose project, in containers or as systemd services, here or over SSH.
 //!
 //! # Start here
 //!
@@ -100,12 +100,12 @@
 //! | prove that a backup starts and serves its records | [`Cluster::drill`] | [`drill`] |
 //! | start private Kafkas from a backup, or make an image of it | [`Cluster::branch`], [`Cluster::image`] | [`branch`] |
 //! | write a topic's records into a running cluster | [`Cluster::replay`] | [`replay`] |
-//! | compare backups, or one with the cluster | [`Cluster::compare`] | [`comparison`] |
 //! | restore onto other nodes, as a clone | | [`onto`] |
 //! | make keystores and deploy them | [`Cluster::make_certs`], [`Cluster::deploy_certs`] | [`certs`] |
 //! | see how things stand | [`Cluster::check`], [`Cluster::status`], [`Cluster::report`] | [`check`], [`status`], [`report`] |
-//! | run with hooks and metrics, or by a timer | [`Cluster::back_up`], [`Cluster::restore_with`] | [`hooks`], [`metrics`], [`schedule`] |
-//! | find a cluster, or write its kbo.toml | [`discovery::locate`] | [`discovery`], [`init`], [`import`], [`ssh_setup`] |
+//! | run with hooks and metrics, or by a timer | [`Cluster::back_up`], [`Cluster::restore_with`] | [`hooks`], [`schedule`] |
+//! | find a cluster without a kbo.toml | [`discovery::locate`] | [`discovery`] |
+//! | reach a node in your own way, or test without one | [`Kbo::transport`] | [`transport`], [`orchestrator`] |
 //!
 //! The cargo features `librdkafka` and `s3` are on by default. Without them replays, and repositories in a bucket, are refused.
 //!
@@ -146,97 +146,52 @@
 //! kbo's exit codes. The calls of [`Kafka`] return it for a run that is refused or fails. With [`Session::run`], such a
 //! failure is part of the [`Report`] instead.
 //!
-//! # Lower levels
+//! # What is promised
 //!
-//! [`kbo_core`] has the types of configuration, plans, manifests and reports, [`kbo_archive`] reads and writes stores,
-//! [`kbo_repository`] deduplicating ones, and [`kbo_transport`] reaches nodes. All four are there under their names, but no feature needs them.
-//! What the manual and the code in this guide do not show may change in any release.
+//! The manual's page on the library, `docs/library.md`, says which names stay. The other crates of kbo are internal, except `kbo-testing`.
 
-mod backup;
-pub mod backups;
-pub mod branch;
-pub mod certs;
-pub mod check;
+// The folders of the code:
+//   access      opens a cluster: transports, passphrases and the program for the nodes
+//   runs        backups, restores, stops, starts and clones, under a lock
+//   catalog     lists, verifies, copies and rotates backups, and chooses among the stores
+//   records     shows, compares and replays the topics in backups
+//   sandboxes   rehearsals, branches, images and seed files
+//   monitoring  checks, status, reports, hooks, metrics and schedules
+//   setup       discovery, kbo.toml, SSH logins and certificates
+mod access;
+mod api;
+mod catalog;
+#[doc(hidden)]
+pub mod cli;
 mod cluster;
-pub mod comparison;
-pub mod config;
-pub mod containers;
-pub mod definition;
-pub mod discovery;
-pub mod draft;
-pub mod drill;
 mod error;
 mod event;
-#[doc(hidden)]
-pub mod files;
-mod harm;
-pub mod hooks;
-pub mod import;
-pub mod init;
+mod files;
 mod kafka;
-pub mod kubernetes;
-pub mod metrics;
-mod mode;
-mod names;
-pub mod onto;
-mod open;
-mod passphrases;
-mod plan;
-mod power;
-mod program;
-mod recovery;
-pub mod replay;
-pub mod report;
-mod reset;
-pub mod schedule;
-pub mod seed;
-mod serving;
-mod session;
-pub mod ssh_config;
-pub mod ssh_setup;
-pub mod status;
-pub mod stores;
-mod topic_restore;
-mod topics;
-mod transports;
-pub mod types;
-mod user;
+mod monitoring;
+mod records;
+mod runs;
+mod sandboxes;
+mod setup;
 
-pub use backup::{Backup, Restore, new_pin};
-pub use backups::Backups;
-pub use backups::copy::CopyProgress;
-pub use backups::local_store::LocalStore;
-pub use backups::second::{Copier, Copies};
+pub use access::open::Kbo;
+pub use access::passphrases::Passphrases;
+pub use api::{
+    backups, branch, certs, check, config, discovery, drill, hooks, onto, orchestrator, prelude, replay, report,
+    schedule, seed, status, transport, types,
+};
+pub use catalog::Backups;
 pub use cluster::Cluster;
 pub use error::Error;
 pub use event::Event;
 pub use kafka::Kafka;
-#[doc(hidden)]
-pub use kbo_archive::system;
-pub use open::Kbo;
-pub use passphrases::Passphrases;
-pub use plan::Plan;
-pub use power::Power;
-pub use recovery::Recovery;
-pub use session::{Accepts, Locking, Session, StoreSession};
-pub use stores::{Stores, Which};
-pub use transports::ssh_settings;
-pub use user::user;
-
 pub use kbo_archive::store::Wanted;
-pub use kbo_core::cancel::Cancel;
 pub use kbo_core::manifest::BackupKind;
-pub use kbo_core::report::{Outcome, Report};
+pub use kbo_core::run::cancel::Cancel;
+pub use kbo_core::run::report::{Outcome, Report};
 pub use kbo_core::secret::Secret;
-pub use kbo_core::text;
-pub use {kbo_archive, kbo_core, kbo_repository, kbo_transport};
-
-/// The types most programs need, without names that are common in other crates: `use kbo::prelude::*`.
-pub mod prelude {
-    pub use kbo_core::inventory::Dataset;
-    pub use kbo_core::machine::{Operation, Phase};
-    pub use kbo_core::plan::Previous;
-    pub use kbo_core::ports::monitor::MonitorEvent;
-
-    pub use crate::{BackupKind, Cancel, Event, Kbo, Outcome, Power, Restore, Wanted};
-}
+pub use runs::backup::{Backup, Restore};
+pub use runs::plan::Plan;
+pub use runs::power::Power;
+pub use runs::recovery::Recovery;
+pub use runs::session::{Accepts, Locking, Session};

@@ -31,6 +31,8 @@ enum Task {
     Audit(crate::audit::Args),
     /// Generate docs/reference, the tables of commands and keys, from the code.
     Reference(crate::reference::Args),
+    /// Write kbo/public-items.txt, the list of what the crate kbo offers.
+    Surface,
     /// Run the manual's sessions on a real Kafka and compare or rewrite their output, or build its site.
     Manual(crate::manual::Args),
     /// Build the packages: .tar.zst, .deb, container image, wheel, jar and npm package.
@@ -79,7 +81,7 @@ impl Cli {
             Task::Demo(_) | Task::S3(_) | Task::Matrix(_) | Task::Stranger(_) | Task::Soak(_) | Task::Instant(_) => {
                 true
             }
-            Task::Tidy | Task::Audit(_) | Task::Reference(_) => false,
+            Task::Tidy | Task::Surface | Task::Audit(_) | Task::Reference(_) => false,
             Task::Sim(_) | Task::Mutants(_) | Task::Fuzz(_) | Task::Damage(_) => false,
         }
     }
@@ -106,6 +108,7 @@ impl Cli {
             Task::Long(args) => crate::long::run(&args),
             Task::S3(args) => crate::s3::run(&args),
             Task::Tidy => crate::tidy::run(),
+            Task::Surface => crate::surface::run(),
             Task::Audit(args) => crate::audit::run(&args),
             Task::Dist(args) => crate::dist::run(&args),
             Task::Reference(args) => crate::reference::run(&args),

@@ -24,6 +24,7 @@ pub mod s3;
 pub mod sim;
 pub mod soak;
 pub mod stranger;
+mod surface;
 #[path = "../../kbo-cli/tests/scene/terminal.rs"]
 #[expect(
     dead_code,

@@ -8,21 +8,21 @@ mod summary;
 
 use std::process::{Command, ExitCode};
 
-use anyhow::{Context, Result, bail, ensure};
-use clap::ValueEnum;
-
-use crate::e2e::{self, Choice, Tally};
-use crate::lab::{self, Kind};
-use crate::{dist, reference, restic, s3, tidy, unit};
 use ahead::Ahead;
+use anyhow::{Context, Result, bail, ensure};
 pub(crate) use build::{
     artefacts, benchmark, cargo_command, command_without_cargo, example, kbo_for_benchmarks, kbo_for_demo, kbo_program,
     under_test, xtask_program,
 };
+use clap::ValueEnum;
 use near::Near;
 use starts::Starts;
 pub(crate) use summary::minutes;
 use summary::{Ended, Summary};
+
+use crate::e2e::{self, Choice, Tally};
+use crate::lab::{self, Kind};
+use crate::{dist, reference, restic, s3, tidy, unit};
 
 /// Every test there is. Those that take long or need what is not on every machine are behind a feature, `thorough`: plain `cargo test` leaves
 /// them out.
@@ -52,9 +52,9 @@ const LANES: [&[Suite]; 2] = [&[Suite::Single, Suite::Docker], &[Suite::Ssh]];
 /// Kubernetes and its three Kafkas have one share of the processors between them. Beside other suites they starve, and kbo refuses to
 /// back up a cluster that has lost its quorum.
 const ALONE: &[Suite] = &[Suite::Kubernetes];
-const LAST: &[Suite] = &[Suite::Clippy];
+const LAST: &[Suite] = &[Suite::Clippy, Suite::Doc];
 /// The suites that run only by their name, as in the long tier. Each builds something of its own.
-const LONG: &[Suite] = &[Suite::Core, Suite::Doc, Suite::S3, Suite::Dist, Suite::Restic];
+const LONG: &[Suite] = &[Suite::Core, Suite::S3, Suite::Dist, Suite::Restic];
 
 /// A test suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -83,7 +83,7 @@ pub enum Suite {
     Clippy,
     /// kbo-core alone, without features.
     Core,
-    /// Documentation of the code, without warnings, and the examples in it.
+    /// Documentation of the code, without warnings, the examples in it, and the list of public items.
     Doc,
     /// Repositories in a bucket, on a real S3 server. `cargo xtask s3` has other servers.
     S3,
@@ -316,12 +316,17 @@ impl Suite {
             Self::Kubernetes => count(lab::with_engine(|| e2e::kubernetes::suite(choice))),
             Self::Clippy => cargo(&CLIPPY),
             Self::Core => cargo(&["check", "-p", "kbo-core"]),
-            Self::Doc => cargo(&DOC).and_then(|()| cargo(&[&EVERYTHING[..], &["--doc"]].concat())),
+            Self::Doc => crate::surface::check().and_then(|()| cargo(&[&EVERYTHING[..], &["--doc"]].concat())),
             Self::S3 => s3::tests(s3::Server::default()),
             Self::Dist => dist::suite(),
             Self::Restic => restic::test(),
         })
     }
+}
+
+/// Builds the documentation of the code, and fails at a warning.
+pub(crate) fn document() -> Result<()> {
+    cargo(&DOC)
 }
 
 fn cargo_with(args: &[&str]) -> Result<Command> {

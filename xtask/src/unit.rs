@@ -13,11 +13,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+pub(crate) use long::{LONG, Long};
+pub(crate) use program::{Program, built};
 
 use crate::lab::{self, Lack};
 use crate::test::NICE;
-pub(crate) use long::{LONG, Long};
-pub(crate) use program::{Program, built};
 
 /// Programs that run at once, besides those that only compute. More would slow down the tests that measure time.
 const AT_ONCE: usize = 3;
@@ -29,7 +29,7 @@ const COMPUTING: [&str; 3] = ["kbo-core", "kbo-testing", "kbo-fuzz"];
 const ON_THE_ENGINE: [&str; 2] = ["agent_process", "docker_carrier"];
 
 /// Programs that take long and mostly wait, for timeouts and other processes. They start first, with more threads.
-const WAITING: [&str; 3] = ["program", "ssh_carrier", "kbo_transport"];
+const WAITING: [&str; 3] = ["program", "ssh_carrier", "kbo_node"];
 
 /// How a test says that it has left itself out, as `kbo_testing::needs` prints it.
 const LEFT_OUT: &str = "NOT RUN: ";

@@ -9,9 +9,8 @@
 
 pub use kbo_core::ports::stream::CutKey;
 use kbo_core::ports::stream::HINTS;
-
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{HEADER, extent};
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{HEADER, extent};
 
 /// Average size of a chunk in bytes, as far as the batches allow.
 const MEAN: usize = 2 << 20;
@@ -20,7 +19,7 @@ const MEAN: usize = 2 << 20;
 pub(crate) const LONGEST: usize = MEAN * 4;
 
 /// Most bytes that a [`Cutter`] needs to see before it cuts.
-pub(crate) const UNCUT: usize = LONGEST + HEADER;
+pub const UNCUT: usize = LONGEST + HEADER;
 
 /// Whether the file with this path consists of record batches.
 pub fn has_batches(path: &str) -> bool {
@@ -29,7 +28,7 @@ pub fn has_batches(path: &str) -> bool {
 }
 
 /// Finds the ends of the chunks of one file.
-pub(crate) struct Cutter {
+pub struct Cutter {
     key: CutKey,
     mean: usize,
     next: Next,
@@ -52,7 +51,7 @@ enum Next {
 
 impl Cutter {
     /// Creates a cutter for the file with this path.
-    pub(crate) fn new(key: CutKey, path: &str) -> Self {
+    pub fn new(key: CutKey, path: &str) -> Self {
         Self::with(key, has_batches(path), MEAN)
     }
 
@@ -70,21 +69,21 @@ impl Cutter {
     }
 
     /// Also cuts at these positions, as long as each is the end of a batch. If one is not, they are of another file.
-    pub(crate) fn hinted(self, mut hints: Vec<u32>) -> Self {
+    pub fn hinted(self, mut hints: Vec<u32>) -> Self {
         hints.truncate(HINTS);
         hints.reverse();
         Self { hints, ..self }
     }
 
     /// Begins at `position`, the end of a chunk, and ignores the hints before `hinted`.
-    pub(crate) fn skip_to(&mut self, position: u64, hinted: u64) {
+    pub fn skip_to(&mut self, position: u64, hinted: u64) {
         self.position = position;
         self.hints.retain(|hint| u64::from(*hint) >= hinted.max(position + 1));
     }
 
     /// The length of the chunk with which `uncut` begins, once that is known. `uncut` is all that has been read since the last cut, and
     /// `is_all` says that the file ends with it.
-    pub(crate) fn cut(&mut self, uncut: &[u8], is_all: bool) -> Option<usize> {
+    pub fn cut(&mut self, uncut: &[u8], is_all: bool) -> Option<usize> {
         let length = match (self.decided(uncut), self.next) {
             (Some(length), _) => length,
             (None, _) if !is_all || uncut.is_empty() => return None,
@@ -162,11 +161,11 @@ fn mix(number: u64) -> u64 {
 mod tests {
     use std::collections::HashSet;
 
+    use kbo_kafka::files::segment::testing::batch;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::kafka::segment::testing::batch;
 
     /// Small chunks, so that a test has hundreds of them.
     const SMALL: usize = 4096;

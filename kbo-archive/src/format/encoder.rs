@@ -33,7 +33,7 @@ pub struct Options {
 
 impl Options {
     /// The number of threads that compress.
-    pub(crate) fn workers(self) -> usize {
+    pub fn workers(self) -> usize {
         let wanted = match self.threads {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             threads => threads as usize,
@@ -55,7 +55,7 @@ fn threads_for(level: i32, wanted: usize) -> usize {
 }
 
 /// Compresses a tar, which makes it an archive.
-pub(crate) enum Encoder<W: Write> {
+pub enum Encoder<W: Write> {
     Compressed(Box<seekable::Encoder<W>>),
     Plain(plain::Encoder<W>),
 }

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 
 use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Sha256};
 use kbo_core::text::counted;
+use kbo_disk::error::{At, Error};
+use kbo_disk::hash::{HashStream, measure};
+use kbo_disk::tree::optional;
 use sha2::Digest;
 
-use crate::disk::hash::{HashStream, measure};
-use crate::disk::tree::optional;
-use crate::error::{At, Error};
 use crate::format::index_frame::frame;
 
 /// Magic number of a skippable frame. The frame's length follows as a u32 (RFC 8878, 3.1.2).
@@ -25,7 +25,7 @@ const MAGIC: u32 = 0x184D_2A50;
 pub(crate) const HEAD: usize = 8;
 
 /// The header of a file list of this length.
-pub(crate) fn head(length: u32) -> [u8; HEAD] {
+pub fn head(length: u32) -> [u8; HEAD] {
     let mut head = [0; HEAD];
     head[..4].copy_from_slice(&MAGIC.to_le_bytes());
     head[4..].copy_from_slice(&length.to_le_bytes());
@@ -72,7 +72,7 @@ const BUFFER: usize = 256 << 10;
 
 /// A list that grows with its archive. It is kept in an unlinked file, since a million entries take about fifty megabytes
 /// and an agent should use little memory.
-pub(crate) struct OnDisk {
+pub struct OnDisk {
     path: PathBuf,
     compressed: zstd::Encoder<'static, BufWriter<File>>,
     line: Vec<u8>,
@@ -83,7 +83,7 @@ pub(crate) struct OnDisk {
 
 impl OnDisk {
     /// Creates an empty list, backed by an unlinked file in `folder`.
-    pub(crate) fn new(folder: &Path) -> Result<Self, Error> {
+    pub fn new(folder: &Path) -> Result<Self, Error> {
         Self::at(folder.join("files.zst"))
     }
 
@@ -111,7 +111,7 @@ impl OnDisk {
         self.index = frame(index);
     }
 
-    pub(crate) fn add(&mut self, record: &FileRecord) -> Result<(), Error> {
+    pub fn add(&mut self, record: &FileRecord) -> Result<(), Error> {
         self.line.clear();
         serde_json::to_writer(&mut self.line, record).at("write", &self.path)?;
         self.line.push(b'\n');

@@ -1,4 +1,4 @@
-//! Where an archive has its index of topics ([`crate::kafka::index`]).
+//! Where an archive has its index of topics ([`kbo_kafka::files::index`]).
 //!
 //! It stands at the end of the archive's file list, in a zstd frame that decompressors skip. So the list stays what it was, also to earlier
 //! versions of kbo, and whatever carries the list carries the index:
@@ -11,10 +11,10 @@
 use std::io::{Read, Seek, SeekFrom};
 
 use kbo_core::manifest::ArchiveRecord;
+use kbo_disk::error::Error;
+use kbo_kafka::files::index::{LONGEST, too_long};
 
-use crate::error::Error;
 use crate::format::file_list;
-use crate::kafka::index::{LONGEST, too_long};
 
 /// The end of a list with an index. A later format has another number, and is not read by this version.
 const MARK: &[u8; 12] = b"kbo topics 1";

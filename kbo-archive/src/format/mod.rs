@@ -5,16 +5,17 @@
 //! [`reader`] verifies an archive and hands out its entries.
 //!
 //! For a repository, [`repack`] splits an archive into the pieces of [`chunk`] and reassembles it, and [`chunked`] carries them
-//! between a node and the central machine. Archives are made from snapshots, by [`crate::node::writer`].
+//! between a node and the central machine. Archives are made from snapshots, by `kbo_node::data::writer`.
 
 pub mod chunk;
 pub mod chunked;
-pub(crate) mod encoder;
+pub mod encoder;
 pub mod file_list;
 pub(crate) mod index_frame;
-pub(crate) mod paths;
-pub(crate) mod plain;
+pub mod paths;
+pub mod plain;
 pub mod reader;
 pub mod repack;
 pub(crate) mod seekable;
-pub(crate) mod tar;
+pub mod tar;
+pub mod writer;

@@ -2,18 +2,18 @@
 //! is used.
 
 use kbo_core::manifest::DirRecord;
+use kbo_disk::error::Error;
+use kbo_disk::tree::link_stays_inside;
 
-use crate::disk::tree::link_stays_inside;
-use crate::error::Error;
 use crate::format::tar::{Item, ItemKind};
 
 /// The path prefix of a directory's entries in an archive of `count` directories.
-pub(crate) fn prefix(index: usize, count: usize) -> String {
+pub fn prefix(index: usize, count: usize) -> String {
     if count == 1 { String::new() } else { format!("{index}/") }
 }
 
 /// The path of an entry in the archive, given its path in the directory.
-pub(crate) fn archive_path(prefix: &str, path: &str) -> String {
+pub fn archive_path(prefix: &str, path: &str) -> String {
     if path.is_empty() {
         prefix.trim_end_matches('/').to_owned()
     } else {
@@ -22,7 +22,7 @@ pub(crate) fn archive_path(prefix: &str, path: &str) -> String {
 }
 
 /// The index of the directory that a path in the archive belongs to, and the path within it.
-pub(crate) fn locate<'a>(dirs: &[DirRecord], path: &'a str) -> Option<(usize, &'a str)> {
+pub fn locate<'a>(dirs: &[DirRecord], path: &'a str) -> Option<(usize, &'a str)> {
     dirs.iter().enumerate().find_map(|(index, dir)| {
         if dir.prefix.is_empty() {
             return Some((index, path));
@@ -39,7 +39,7 @@ pub(crate) fn locate<'a>(dirs: &[DirRecord], path: &'a str) -> Option<(usize, &'
 ///
 /// # Errors
 /// [`Error::Damaged`], which names the first other directory.
-pub(crate) fn check_dirs(dirs: &[DirRecord]) -> Result<(), Error> {
+pub fn check_dirs(dirs: &[DirRecord]) -> Result<(), Error> {
     let has_other = |(index, dir): &(usize, &DirRecord)| dir.prefix != prefix(*index, dirs.len());
     match dirs.iter().enumerate().find(has_other) {
         None => Ok(()),
@@ -55,7 +55,7 @@ pub(crate) fn check_dirs(dirs: &[DirRecord]) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Damaged`], which names the entry.
-pub(crate) fn placed<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
+pub fn placed<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
     let (index, inner) = placed_with_any_link(dirs, item)?;
     if let ItemKind::Symlink { target } = &item.kind
         && !link_stays_inside(target, inner.matches('/').count())
@@ -69,7 +69,7 @@ pub(crate) fn placed<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &
 }
 
 /// The same for a companion, whose links mean something in its container alone. The caller must never follow one.
-pub(crate) fn placed_with_any_link<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
+pub fn placed_with_any_link<'a>(dirs: &[DirRecord], item: &'a Item) -> Result<(usize, &'a str), Error> {
     let damaged = |what: &str| Err(damaged_entry(&item.path, what));
     let Some((index, inner)) = locate(dirs, &item.path) else {
         return damaged("does not belong to any of its directories");
@@ -91,7 +91,7 @@ pub(crate) fn placed_with_any_link<'a>(dirs: &[DirRecord], item: &'a Item) -> Re
 }
 
 /// The error for an invalid entry.
-pub(crate) fn damaged_entry(path: &str, what: &str) -> Error {
+pub fn damaged_entry(path: &str, what: &str) -> Error {
     Error::Damaged(format!("the entry `{path}` of the archive {what}"))
 }
 

@@ -6,7 +6,7 @@
 use std::io::{self, Read, Write};
 
 /// Size of a block in bytes. Only the last one may be shorter.
-pub(crate) const BLOCK: usize = 128 << 10;
+pub const BLOCK: usize = 128 << 10;
 
 /// Magic number, no flags, a window of 128 KiB (RFC 8878, 3.1.1).
 pub(crate) const HEAD: [u8; 6] = [0x28, 0xB5, 0x2F, 0xFD, 0x00, 0x38];
@@ -18,7 +18,7 @@ pub(crate) fn header(length: usize, is_last: bool) -> [u8; 3] {
 }
 
 /// Writes one frame.
-pub(crate) struct Encoder<W: Write> {
+pub struct Encoder<W: Write> {
     out: W,
     block: Vec<u8>,
 }

@@ -32,7 +32,7 @@ const FOOT: u64 = 9;
 const MOST_FRAMES: u32 = 1 << 22;
 
 /// Writes frames, and their table.
-pub(crate) struct Encoder<W> {
+pub struct Encoder<W> {
     out: W,
     zstd: raw::Encoder<'static>,
     buffer: Vec<u8>,

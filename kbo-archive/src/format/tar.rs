@@ -6,9 +6,8 @@ use std::io::{self, Write};
 
 use jiff::Timestamp;
 use kbo_core::manifest::{FileKind, FileRecord, Sha256};
+use kbo_disk::pipe::Drain;
 use serde::{Deserialize, Serialize};
-
-use crate::disk::pipe::Drain;
 
 /// Block size in bytes.
 pub(crate) const BLOCK: usize = 512;
@@ -72,7 +71,7 @@ impl Item {
     }
 
     /// The entry as a file list has it. Only a file keeps the hash.
-    pub(crate) fn into_record(self, sha256: Option<Sha256>) -> FileRecord {
+    pub fn into_record(self, sha256: Option<Sha256>) -> FileRecord {
         FileRecord {
             path: self.path,
             kind: match self.kind {
@@ -87,7 +86,7 @@ impl Item {
         }
     }
 
-    pub(crate) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         match self.kind {
             ItemKind::File { size } => size,
             ItemKind::Dir | ItemKind::Symlink { .. } => 0,
@@ -441,9 +440,10 @@ fn parse_pax(mut bytes: &[u8]) -> Option<Pax> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::disk::pipe::pipe;
+    use kbo_disk::pipe::pipe;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn read(bytes: &[u8]) -> Result<Option<Item>, HeaderError> {
         let (filler, drain) = pipe();

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, StreamError};
+use kbo_disk::write_behind::WriteBehind;
 use kbo_sha256::Hasher;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::durable::io as failed;
 use super::writer::Shared;
-use crate::disk::write_behind::WriteBehind;
 
 /// Bytes of an archive that may be waiting for the disk. They are counted in bytes, not chunks: chunks may have any size,
 /// but memory use must be bounded.

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Manifest, OLDEST_FORMAT};
 use kbo_core::ports::store::StoreError;
+use kbo_disk::section::Section;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use super::document::{self, Lists};
 use super::durable::{format, io as failed};
 use super::layout::Layout;
-use crate::disk::section::Section;
 use crate::format::file_list;
 use crate::format::reader::Entries;
 
@@ -34,7 +34,7 @@ enum Place {
 
 impl Archives {
     pub(super) fn of_export(path: &Path) -> Result<(Manifest, Self), StoreError> {
-        let file = Arc::new(crate::disk::regular::open(path).map_err(failed("open", path))?);
+        let file = Arc::new(kbo_disk::regular::open(path).map_err(failed("open", path))?);
         let size = file.metadata().map_err(failed("read", path))?.len();
         let found = super::transfer::locate(&file, size).map_err(|error| match error {
             StoreError::Format { why, .. } => format(path, why),

@@ -1,13 +1,13 @@
 //! The store's control directory `.kbo`: locks, journals and records of the runs on a cluster.
 
 use async_trait::async_trait;
-use kbo_core::hold::Restores;
+use kbo_core::backups::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::backups::lineage::Acceptance;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
-use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
-use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
+use kbo_core::restore::hold::Restores;
 
 use super::durable::blocking;
 use super::{DirStore, identity, journal, last, lock, restores};

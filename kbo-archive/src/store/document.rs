@@ -9,7 +9,11 @@ use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{CAPTURE_FORMAT, FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
 use kbo_core::ports::store::StoreError;
+/// The commit record's file name, and that of the checksums.
+pub(super) use kbo_core::ports::whole::{MANIFEST, SUMS};
 use kbo_core::text::counted;
+use kbo_disk::hash::HashStream;
+use kbo_disk::regular;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::ser::Formatter;
@@ -17,12 +21,7 @@ use sha2::Digest;
 
 use super::durable::{format, io};
 use super::verify::sums_findings;
-use crate::disk::hash::HashStream;
-use crate::disk::regular;
 use crate::format::paths;
-
-/// The commit record's file name, and that of the checksums.
-pub(super) use kbo_core::ports::whole::{MANIFEST, SUMS};
 
 /// Its name until it is complete. After a crash, a file of this name is not a commit record.
 pub(super) const MANIFEST_TEMP: &str = ".manifest.json.tmp";

@@ -6,8 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use kbo_core::ports::store::StoreError;
-
-use crate::disk::tree::optional;
+use kbo_disk::tree::optional;
 
 /// Converts an I/O error, adding the action and the path.
 pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
@@ -83,7 +82,7 @@ pub(super) fn create_new(path: &Path) -> Result<File, StoreError> {
 pub(super) fn open_or_create(path: &Path) -> Result<File, StoreError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
-    crate::disk::regular::open_as(path, &mut options).map_err(io("open", path))
+    kbo_disk::regular::open_as(path, &mut options).map_err(io("open", path))
 }
 
 /// Writes and syncs a small new file. The caller must sync the directory.
@@ -97,7 +96,7 @@ pub(super) fn write_new(path: &Path, content: &[u8]) -> Result<(), StoreError> {
 /// Creates or replaces a small file. Readers see the old or the new one, even after a power failure. It is first
 /// written as `temp`, on the same filesystem.
 pub(super) fn replace(path: &Path, temp: &Path, content: &[u8]) -> Result<(), StoreError> {
-    crate::disk::atomic::write(path, temp, 0o600, |file| file.write_all(content)).map_err(io("write", path))?;
+    kbo_disk::atomic::write(path, temp, 0o600, |file| file.write_all(content)).map_err(io("write", path))?;
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 

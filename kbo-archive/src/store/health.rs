@@ -6,15 +6,15 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 use std::{fs, io};
 
-use kbo_core::health::{Check, Health, Verdict};
+use kbo_core::backups::health::{Check, Health, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
 
 use super::durable::{remove_file, sync_dir};
 use super::layout::Layout;
 use super::{document, pins, sealed};
-use crate::disk::regular;
 
 pub(super) const HEALTH: &str = "health.json";
 pub(super) const HEALTH_TEMP: &str = ".health.json.tmp";

@@ -5,16 +5,16 @@ use std::io::Read;
 use std::path::Path;
 
 use jiff::Timestamp;
+use kbo_core::backups::lineage::Acceptance;
 use kbo_core::ids::{ClusterId, ClusterName};
-use kbo_core::lineage::Acceptance;
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
+use kbo_disk::tree::optional;
 use serde::{Deserialize, Serialize};
 
 use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
 use super::sealed;
-use crate::disk::regular;
-use crate::disk::tree::optional;
 
 /// Upper limit for the file. An id and a time take a few hundred bytes.
 const LONGEST: u64 = 1 << 16;

@@ -8,16 +8,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterName, RunId};
-use kbo_core::journal::{Entry, Head};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
+use kbo_core::run::journal::{Entry, Head};
+use kbo_disk::tree::optional;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::durable::{blocking, create_new, ensure_dir, format, io as failed, remove_file, sync_dir};
 use super::layout::Layout;
 use super::sealed::{self, Seal};
-use crate::disk::tree::optional;
 
 /// Number of finished journals kept per cluster, for later investigation.
 const KEPT: usize = 20;
@@ -79,7 +79,7 @@ pub(super) fn open_all(layout: &Layout, cluster: &ClusterName) -> Result<Vec<Dir
 }
 
 fn open_existing(path: &Path) -> Result<File, StoreError> {
-    crate::disk::regular::open_as(path, OpenOptions::new().read(true).write(true)).map_err(failed("open", path))
+    kbo_disk::regular::open_as(path, OpenOptions::new().read(true).write(true)).map_err(failed("open", path))
 }
 
 /// Whether the process that created the journal is alive. The check briefly takes a shared lock, which does not disturb
@@ -160,7 +160,7 @@ impl Lines {
     }
 
     fn text(&self) -> Result<Vec<u8>, StoreError> {
-        crate::disk::regular::read(&self.path, LONGEST).map_err(failed("read", &self.path))
+        kbo_disk::regular::read(&self.path, LONGEST).map_err(failed("read", &self.path))
     }
 
     fn read<T: DeserializeOwned>(&self) -> Result<Vec<T>, StoreError> {
@@ -213,7 +213,7 @@ fn is_torn(line: &[u8]) -> bool {
 /// The length up to the end of the last complete line.
 fn whole_length(file: &File) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    crate::disk::regular::check_length(length, LONGEST)?;
+    kbo_disk::regular::check_length(length, LONGEST)?;
     let mut text = vec![0; usize::try_from(length).map_err(io::Error::other)?];
     file.read_exact_at(&mut text, 0)?;
     let last = text.split_inclusive(|c| *c == b'\n').next_back().unwrap_or_default();
@@ -223,7 +223,7 @@ fn whole_length(file: &File) -> io::Result<u64> {
 /// Returns what is wrong with a journal. The last line may be incomplete, since the run may still be writing it or may
 /// have died.
 pub(super) fn finding(path: &Path) -> Option<String> {
-    match crate::disk::regular::read(path, LONGEST) {
+    match kbo_disk::regular::read(path, LONGEST) {
         // The run has ended since the folder was read.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),
@@ -293,10 +293,11 @@ fn journals_in(folder: &Path) -> Result<Vec<(RunId, PathBuf)>, StoreError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::store::durable::open_or_create;
     use proptest::prelude::*;
     use serde_json::{Value, json};
+
+    use super::*;
+    use crate::store::durable::open_or_create;
 
     fn lines(folder: &Path) -> Lines {
         let path = folder.join("20261122T030000Z.jsonl");

@@ -4,16 +4,15 @@
 use std::io::Read;
 use std::path::Path;
 
+use kbo_core::backups::last_run::{LastRuns, RunRecord, from_the_future};
 use kbo_core::ids::ClusterName;
-use kbo_core::last_run::{LastRuns, RunRecord, from_the_future};
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
+use kbo_disk::tree::optional;
 
-use super::DirStore;
 use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
-use super::sealed;
-use crate::disk::regular;
-use crate::disk::tree::optional;
+use super::{DirStore, sealed};
 
 /// Upper limit for the file. Most runs take a few hundred bytes, one with many findings some kilobytes.
 const LONGEST: u64 = 8 << 20;

@@ -9,13 +9,13 @@ use jiff::Timestamp;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
+use kbo_disk::tree::optional;
 use serde::{Deserialize, Serialize};
 
 use super::document::{MANIFEST, SUMS, archive_name_problem};
 use super::durable::{ensure_dir, format, io, open_or_create};
 use super::sealed;
-use crate::disk::regular;
-use crate::disk::tree::optional;
 
 /// The format that this version writes. It also reads the older ones.
 /// It is 2 because journals, manifests and leases contain entries that version 0.1.0 does not know. So that version

@@ -26,12 +26,12 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::store::{LockOwner, StoreError, StoreLock};
+use kbo_disk::system;
+use kbo_disk::system::is_running;
 
 use super::durable::{blocking, format, io, open_or_create};
 use super::layout::Layout;
-use super::private;
-use super::sealed;
-use crate::system::{self, is_running};
+use super::{private, sealed};
 
 /// A held lock, or the place beside a run that only makes archives. The files are never removed. Otherwise a second
 /// process might hold the removed file and a third one the new file.
@@ -65,7 +65,7 @@ pub(super) fn take(layout: &Layout, cluster: &ClusterName, us: &LockOwner) -> Re
         });
     }
     // Check an existing lock before creating anything. On a frozen disk, even creating what already exists would block.
-    if let Ok(file) = crate::disk::regular::open_as(&path, OpenOptions::new().read(true).write(true)) {
+    if let Ok(file) = kbo_disk::regular::open_as(&path, OpenOptions::new().read(true).write(true)) {
         try_lock(&file, &path, cluster)?;
     }
     layout.ensure()?;
@@ -225,7 +225,7 @@ fn write_record(file: &File, path: &Path, owner: &LockOwner) -> Result<(), Store
 /// Reads the owner's record; `None` if the file is empty, truncated or damaged. The record itself locks nobody out.
 fn read_record(path: &Path) -> Result<Option<LockOwner>, StoreError> {
     let mut text = vec![];
-    crate::disk::regular::open(path)
+    kbo_disk::regular::open(path)
         .and_then(|file| file.take(LONGEST).read_to_end(&mut text))
         .map_err(io("read", path))?;
     Ok(serde_json::from_slice(&text).ok())
@@ -234,7 +234,7 @@ fn read_record(path: &Path) -> Result<Option<LockOwner>, StoreError> {
 /// Returns what is wrong with a lock's record. One that is being written gets another look.
 pub(super) fn finding(path: &Path) -> Option<String> {
     for _ in 0..CHANGES_HANDS {
-        let text = match crate::disk::regular::read_to_string(path, LONGEST) {
+        let text = match kbo_disk::regular::read_to_string(path, LONGEST) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
             Err(error) => return Some(error.to_string()),

@@ -22,7 +22,6 @@
 
 mod archive;
 mod archives;
-#[doc(hidden)]
 pub mod capture;
 mod control;
 mod deep;
@@ -59,28 +58,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use kbo_core::health::Verdict;
+pub use document::{parse_manifest, print_manifest};
+use durable::{blocking, io};
+use kbo_core::backups::health::Verdict;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
-use kbo_core::ports::whole::{Depth, ExportSink};
-
-pub use document::{parse_manifest, print_manifest};
 pub use kbo_core::ports::whole::{ArchiveVerdict, VerifyProgress, VerifyReport};
+use kbo_core::ports::whole::{Depth, ExportSink};
+use layout::Layout;
+pub use opened::OpenBackup;
 pub use outgoing::Outgoing;
 pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
+pub use thread::on_thread;
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
 pub use verify::{ArchiveSource, ArchiveSource as Held, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
-#[doc(hidden)]
-pub use {opened::OpenBackup, thread::on_thread};
-
-use durable::{blocking, io};
-use layout::Layout;
 
 /// A store in a directory. Opening it changes nothing; the first lock or backup creates it.
 #[derive(Debug, Clone)]

@@ -4,12 +4,12 @@ use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::ByteSource;
+use kbo_disk::error::Error;
 
 use super::archives::Archives;
 use super::read::FileSource;
 use super::read_lock::ReadLock;
 use super::{DirStore, document, read_lock};
-use crate::error::Error;
 use crate::format::seekable::Decoder;
 use crate::topics::{Files, Opened, Watch, pass, pick, read_index};
 

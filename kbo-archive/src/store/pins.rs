@@ -12,9 +12,8 @@ use kbo_core::text::one_line;
 use super::document::{PIN, PIN_TEMP};
 use super::durable::{ensure_dir, format, io as failed, remove_file, sync_dir};
 use super::layout::{BackupFolder, Layout};
-use super::read_lock;
-use super::sealed;
 use super::sweep::{discard, drop_empty_dates};
+use super::{read_lock, sealed};
 
 /// Upper limit for `pin.json`. A reason takes a line or two.
 pub(super) const LONGEST_PIN: u64 = 1 << 16;
@@ -110,7 +109,7 @@ pub(super) fn read_pin(dir: &Path) -> Option<Pin> {
 /// Fails if it cannot be read or is damaged.
 pub(super) fn open_pin(dir: &Path) -> Result<Option<Pin>, String> {
     let mut text = Vec::new();
-    let file = match crate::disk::regular::open(&dir.join(PIN)) {
+    let file = match kbo_disk::regular::open(&dir.join(PIN)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.to_string()),

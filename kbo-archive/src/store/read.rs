@@ -27,7 +27,7 @@ pub(super) struct FileSource {
 impl FileSource {
     /// Opens the file. Must be called within a tokio runtime.
     pub(super) fn open(path: PathBuf) -> Result<Self, StoreError> {
-        let file = crate::disk::regular::open(&path).map_err(io("open", &path))?;
+        let file = kbo_disk::regular::open(&path).map_err(io("open", &path))?;
         Ok(Self::of(file, path))
     }
 

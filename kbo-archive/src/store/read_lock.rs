@@ -7,11 +7,11 @@ use std::path::Path;
 
 use kbo_core::ids::BackupId;
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
 
 use super::document::MANIFEST;
 use super::durable::io as failed;
 use super::layout::{BackupFolder, Layout};
-use crate::disk::regular;
 
 /// A committed backup that cannot be removed while this value exists.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kbo_core::hold::Restores;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::store::StoreError;
+use kbo_core::restore::hold::Restores;
 
 use super::durable::{ensure_dir, format, io as failed};
 use super::layout::Layout;
@@ -23,7 +23,7 @@ pub(super) fn path(layout: &Layout, cluster: &ClusterName) -> PathBuf {
 
 /// Empty if no restore has left anything.
 pub(super) fn read(path: &Path) -> Result<Restores, StoreError> {
-    let text = match crate::disk::regular::read_to_string(path, LONGEST) {
+    let text = match kbo_disk::regular::read_to_string(path, LONGEST) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Restores::default()),
         text => text.map_err(failed("read", path))?,
     };

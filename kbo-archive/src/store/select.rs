@@ -3,13 +3,13 @@
 
 use std::str::FromStr;
 
-use kbo_core::belonging::{Belonging, Identity};
+use kbo_core::backups::belonging::{Belonging, Identity};
+use kbo_core::backups::retention::Condition;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, NodeName};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::condition;
 use kbo_core::ports::store::Listed;
-use kbo_core::retention::Condition;
 use kbo_core::text::{clip, counted, some_of};
 
 /// A backup as named by the operator.

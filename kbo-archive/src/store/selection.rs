@@ -8,11 +8,11 @@ use kbo_core::manifest::{ArchiveRecord, FileKind};
 use kbo_core::ports::data::reuse::{CatalogFile, Selection};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::ByteSource;
+use kbo_disk::error::Error;
 
 use super::archives::Archives;
 use super::layout::Layout;
 use super::{Outgoing, document, durable};
-use crate::error::Error;
 use crate::format::chunked::{SelectionWriter, write_catalog};
 use crate::format::reader::Entries;
 use crate::format::seekable::Decoder;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError};
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 use serde::{Deserialize, Serialize};
 
 use super::DirStore;

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use kbo_core::ids::BackupId;
 use kbo_core::ports::store::StoreError;
+use kbo_disk::regular;
+use kbo_disk::tree::optional;
 
 use super::durable::{self, remove_file, sync_dir};
 use super::layout::{BackupFolder, Layout, trash_beside};
-use crate::disk::regular;
-use crate::disk::tree::optional;
 
 /// Removes unfinished backups whose writers are dead, and completes interrupted removals.
 ///

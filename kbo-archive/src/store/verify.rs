@@ -1,28 +1,26 @@
 //! Verifies a backup to the last byte: the folder, the checksums, each archive and each file in it.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::{fs, thread};
 
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
 use kbo_core::text::{clip, counted, one_line};
+use kbo_disk::error::Error;
 
-use super::DirStore;
 use super::archives::Archives;
 use super::document::{self, MANIFEST, PIN, PIN_TEMP, SUMS};
 use super::durable::{blocking, io as failed};
 use super::health::{HEALTH, HEALTH_TEMP};
 use super::layout::BackupFolder;
-use super::{pins, read_lock};
-use crate::error::Error;
+use super::{DirStore, pins, read_lock};
 use crate::format::reader::{self, Entries};
 use crate::store::deep;
 
@@ -200,7 +198,7 @@ fn folder_findings(found: &BackupFolder, manifest: &Manifest) -> Result<Vec<Stri
 pub(super) fn sums_findings(dir: &Path, manifest: &Manifest, sha256: Sha256) -> Vec<String> {
     let mut text = String::new();
     let read =
-        crate::disk::regular::open(&dir.join(SUMS)).and_then(|file| file.take(MAX_SUMS + 1).read_to_string(&mut text));
+        kbo_disk::regular::open(&dir.join(SUMS)).and_then(|file| file.take(MAX_SUMS + 1).read_to_string(&mut text));
     match read {
         Ok(length) if length as u64 > MAX_SUMS => vec![format!("{SUMS} is larger than {MAX_SUMS} bytes")],
         Ok(_) => compare_sums(&text, manifest, sha256),

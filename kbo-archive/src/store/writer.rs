@@ -14,6 +14,7 @@ use kbo_core::manifest::{BackupKind, Manifest, Sha256};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Stored};
 use kbo_core::ports::whole::checksums;
 use kbo_core::text::counted;
+use kbo_disk::hash::HashStream;
 
 use super::archive::FileWriter;
 use super::document::{self, MANIFEST, MANIFEST_TEMP, PIN, PIN_TEMP, SUMS, archive_name_problem};
@@ -24,7 +25,6 @@ use super::layout::Layout;
 use super::pins;
 use super::served::ServedWriter;
 use super::sweep::{CLAIM_OF_PINNED, CLAIMED, discard};
-use crate::disk::hash::HashStream;
 
 /// A backup being written.
 pub(super) struct DirWriter {

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 
 use kbo_core::ports::topics::StagedPartition;
-use kbo_core::served::Expectation;
+use kbo_core::restore::served::Expectation;
 use kbo_core::text::{counted, some_of};
-use kbo_core::topics::{Holdings, Picture};
+use kbo_core::topics::{ClusterContents, Holdings};
+use kbo_disk::error::Error;
+use kbo_kafka::files::metadata::OneNode;
 use serde::{Deserialize, Serialize};
 
 use super::decided::{Keys, find_decided, unfinished};
 use super::metadata_log;
 use super::opened::{Opened, Watch};
-use crate::error::Error;
-use crate::kafka::metadata::OneNode;
 
-/// What a [template](crate::partitions::Template) is made of, and what its node has to serve.
-#[doc(hidden)]
+/// What a template is made of, and what its node has to serve.
 #[derive(Serialize, Deserialize)]
 pub struct Blueprint {
     pub metadata: OneNode,
@@ -42,7 +41,7 @@ impl Blueprint {
             return Err(Error::Damaged(format!("{:?} is no name of a topic", topic.name)));
         }
         let expectation = Expectation::of(manifest, nodes.clone());
-        let mut picture = Picture::of(nodes);
+        let mut picture = ClusterContents::of(nodes);
         let names = Vec::from_iter(picture.topics.keys().cloned());
         find_decided(backup, &mut picture, &names, watch)?;
         let clean = manifest.log_archives().into_iter().filter(|archive| {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{Held, Picture, Replica, is_internal};
+use kbo_core::topics::{ClusterContents, Held, Replica, is_internal};
+use kbo_disk::error::Error;
+use kbo_kafka::files::records::{Entry, Record, records};
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use crate::error::Error;
-use crate::kafka::records::{Entry, Record, records};
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
 
 /// Which records of a topic to read.
 #[derive(Debug, Clone)]
@@ -55,7 +55,7 @@ type Take<'a> = dyn FnMut(i32, &Record<'_>) -> Result<bool, Error> + Send + 'a;
 /// Fails if records are damaged, or an archive cannot be read; and with the errors of `take`.
 pub fn cat(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     chosen: &Chosen,
     watch: &Watch<'_>,
     take: &mut Take<'_>,
@@ -99,7 +99,7 @@ pub fn cat(
 /// As for [`cat`].
 pub fn hidden_records(
     backup: &dyn Opened,
-    mut picture: Picture,
+    mut picture: ClusterContents,
     watch: &Watch<'_>,
 ) -> Result<BTreeMap<PartitionName, u64>, Error> {
     let mut starts = vec![];

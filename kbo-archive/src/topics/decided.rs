@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{COMMITS, Committed, Picture, Replica};
+use kbo_core::topics::{COMMITS, ClusterContents, Committed, Replica};
+use kbo_disk::error::Error;
+use kbo_kafka::files::metadata::{Malformed, Reader};
 
 use super::cat::{Chosen, cat};
 use super::opened::{Opened, Watch};
-use crate::error::Error;
-use crate::kafka::metadata::{Malformed, Reader};
 
 const STATES: &str = "__transaction_state";
 /// Kafka's `TransactionState.PREPARE_COMMIT`.
@@ -33,7 +33,7 @@ pub(super) type Keys = (PartitionName, Vec<Vec<u8>>);
 /// Fails if that topic is damaged, or has records of a later Kafka.
 pub fn find_decided(
     backup: &dyn Opened,
-    picture: &mut Picture,
+    picture: &mut ClusterContents,
     topics: &[String],
     watch: &Watch<'_>,
 ) -> Result<(), Error> {
@@ -64,7 +64,7 @@ pub fn find_decided(
 }
 
 /// The open transactions with records or offsets in these topics, each with its producer's epoch if the index has it.
-fn open_in(picture: &Picture, topics: &[String]) -> BTreeMap<Place, Option<i16>> {
+fn open_in(picture: &ClusterContents, topics: &[String]) -> BTreeMap<Place, Option<i16>> {
     let has_offsets = |replica: &Replica, producer: i64| {
         let mut offsets = replica.endings.offsets.get(&producer).into_iter().flatten();
         offsets.any(|(_, offset)| topics.contains(&offset.topic))
@@ -92,7 +92,7 @@ fn open_in(picture: &Picture, topics: &[String]) -> BTreeMap<Place, Option<i16>>
 /// writes there.
 fn prepared(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     open: &BTreeMap<Place, Option<i16>>,
     watch: &Watch<'_>,
 ) -> Result<BTreeSet<Place>, Error> {
@@ -114,7 +114,11 @@ fn prepared(
 }
 
 /// The keys of the transactions that are open or ending, for each partition of their coordinators.
-pub(super) fn unfinished(backup: &dyn Opened, picture: &Picture, watch: &Watch<'_>) -> Result<Vec<Keys>, Error> {
+pub(super) fn unfinished(
+    backup: &dyn Opened,
+    picture: &ClusterContents,
+    watch: &Watch<'_>,
+) -> Result<Vec<Keys>, Error> {
     let mut keys: BTreeMap<i32, BTreeSet<Vec<u8>>> = BTreeMap::new();
     states(backup, picture, watch, &mut |state, _| {
         let (number, key) = state.key;
@@ -134,7 +138,7 @@ pub(super) fn unfinished(backup: &dyn Opened, picture: &Picture, watch: &Watch<'
 /// Reads what the coordinators have written of transactions, each state with its time.
 pub(super) fn states(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     watch: &Watch<'_>,
     each: &mut (dyn FnMut(State, i64) + Send),
 ) -> Result<(), Error> {

@@ -8,14 +8,14 @@ use std::fmt;
 use std::ops::Range;
 
 use kbo_core::topics::Held;
+use kbo_disk::error::Error;
+use kbo_kafka::files::records::{Entry, records};
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 use sha2::Digest as _;
 
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
-use crate::error::Error;
-use crate::kafka::records::{Entry, records};
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 
 /// A replica, and some of its offsets.
 pub type Excerpt = (Held, Range<i64>);

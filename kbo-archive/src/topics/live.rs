@@ -6,16 +6,16 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kbo_core::inventory::DirSpec;
 use kbo_core::topics::Holdings;
+use kbo_disk::error::{At, Error};
+use kbo_disk::regular;
+use kbo_kafka::files::indexer::Indexer;
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{Header, Keep, Verifier};
+use kbo_kafka::files::{index, metadata, segment};
 
-use crate::disk::regular;
-use crate::error::{At, Error};
 use crate::format::paths;
-use crate::kafka::indexer::Indexer;
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{self, Header, Keep, Verifier};
-use crate::kafka::{index, metadata};
-use crate::node::work::DirSpec;
 
 /// Gathers what a node's log dirs hold: topics, ACLs, users, committed offsets, and the first and last offset of each replica. Returns an
 /// index in Base64. Replicas are not read, so it has no numbers of records, and only the time of each oldest segment.

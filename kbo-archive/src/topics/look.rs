@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use kbo_core::manifest::ArchiveRecord;
-use kbo_core::topics::{Holdings, Metadata, Picture};
+use kbo_core::topics::{ClusterContents, Holdings, Metadata};
+use kbo_disk::error::Error;
+use kbo_kafka::files::indexer::Indexer;
+use kbo_kafka::files::segment::Verifier;
+use kbo_kafka::files::{index, metadata};
 
 use super::opened::{Files, Opened, Watch};
-use crate::error::Error;
 use crate::format::chunk::has_batches;
-use crate::kafka::indexer::Indexer;
-use crate::kafka::segment::Verifier;
-use crate::kafka::{index, metadata};
 
 /// The folder of the metadata log in a log dir.
 pub(super) const METADATA: &str = "__cluster_metadata-0";
@@ -46,9 +46,9 @@ pub fn unindexed(backup: &dyn Opened) -> Result<u64, Error> {
 ///
 /// # Errors
 /// Fails if an archive is damaged or cannot be read.
-pub fn look(backup: &dyn Opened, watch: &Watch<'_>) -> Result<Picture, Error> {
+pub fn look(backup: &dyn Opened, watch: &Watch<'_>) -> Result<ClusterContents, Error> {
     let nodes = holdings(backup, watch)?.into_iter();
-    Ok(Picture::of(
+    Ok(ClusterContents::of(
         nodes.map(|(archive, held)| (archive.name.clone(), held)).collect(),
     ))
 }

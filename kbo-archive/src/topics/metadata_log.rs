@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::topics::Holdings;
+use kbo_disk::error::Error;
+use kbo_kafka::files::metadata;
+use kbo_kafka::files::metadata::Image;
 
 use super::look::{METADATA, count_metadata, within};
 use super::opened::{Files, Opened, Watch};
-use crate::error::Error;
 use crate::format::paths;
-use crate::kafka::metadata::{self, Image};
 
 /// The state at the end of the metadata log in an archive of data; `None` if it has no such log.
 ///
@@ -31,7 +32,6 @@ pub fn metadata_log(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<
 }
 
 /// The same for the archive whose log is the longest. `nodes` is what each archive holds, with its name.
-#[doc(hidden)]
 pub fn newest_metadata(
     backup: &dyn Opened,
     nodes: &[(String, Holdings)],

@@ -3,8 +3,8 @@
 use std::io::Read;
 
 use kbo_core::manifest::{ArchiveRecord, Manifest};
+use kbo_disk::error::Error;
 
-use crate::error::Error;
 use crate::format::reader::{Handler, oversized, unpack};
 use crate::format::tar::{Item, ItemKind};
 

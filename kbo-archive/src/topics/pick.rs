@@ -7,10 +7,10 @@ use std::collections::HashSet;
 use std::io::{self, Read, Seek};
 
 use kbo_core::manifest::{ArchiveRecord, FileKind, Sha256};
+use kbo_disk::error::Error;
 use kbo_sha256::Hasher;
 
 use super::opened::{Files, Watch};
-use crate::error::Error;
 use crate::format::reader::{Entries, declared};
 use crate::format::seekable::Decoder;
 use crate::format::tar::{Item, padding};

@@ -3,11 +3,11 @@
 //! A partition may begin in the middle of a segment. The index counts whole segments, because Kafka notes first offsets in other files.
 
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{Held, Picture, Replica};
+use kbo_core::topics::{ClusterContents, Held, Replica};
+use kbo_disk::error::Error;
 
 use super::digest::{Excerpt, digests, end_of_segment};
 use super::opened::{Opened, Watch};
-use crate::error::Error;
 
 /// Corrects `records`, `earliest` and `latest` of the wanted topics. That reads a segment of each partition with deleted records, the
 /// smallest first, and `most_bytes` in all. Returns the partitions that are beyond that.
@@ -16,7 +16,7 @@ use crate::error::Error;
 /// Fails if records are damaged, or an archive cannot be read.
 pub fn recount(
     backup: &dyn Opened,
-    picture: &mut Picture,
+    picture: &mut ClusterContents,
     is_wanted: &dyn Fn(&str) -> bool,
     most_bytes: u64,
     watch: &Watch<'_>,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kbo_core::topics::{Committed, Picture};
+use kbo_core::topics::{ClusterContents, Committed};
+use kbo_disk::error::Error;
+use kbo_kafka::files::metadata::{Malformed, Reader};
 
 use super::cat::{Chosen, cat};
 use super::opened::{Opened, Watch};
-use crate::error::Error;
-use crate::kafka::metadata::{Malformed, Reader};
 
 const STATES: &str = "__share_group_state";
 /// The types of its records. A snapshot has the whole state, an update what has changed.
@@ -27,14 +27,13 @@ struct Progress {
     done: BTreeMap<i64, i64>,
 }
 
-/// Fills in [`Picture::shares`] for these topics.
+/// Fills in [`ClusterContents::shares`] for these topics.
 ///
 /// # Errors
 /// Fails if `__share_group_state` is damaged, or has records of a later Kafka.
-#[doc(hidden)]
 pub fn find_shares(
     backup: &dyn Opened,
-    picture: &mut Picture,
+    picture: &mut ClusterContents,
     topics: &[String],
     watch: &Watch<'_>,
 ) -> Result<(), Error> {

@@ -7,13 +7,12 @@ use std::io::Read;
 use std::ops::Range;
 use std::path::Path;
 
+use kbo_disk::error::{At, Error};
+use kbo_disk::regular;
+use kbo_kafka::files::records::records;
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 use sha2::Digest;
-
-use crate::disk::regular;
-use crate::error::{At, Error};
-use crate::kafka::records::records;
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 
 /// Sums up the batches that have offsets in a range.
 #[derive(Debug, Clone)]

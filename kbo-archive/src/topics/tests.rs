@@ -1,32 +1,22 @@
 //! Records as Kafka's own library has written them, in every codec and format; and the index of an archive.
 
-pub(crate) mod logs;
+mod logs;
 
 use std::ops::Range;
 
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::topics::{Codec, Transaction};
+use kbo_disk::error::Error;
+use kbo_kafka::files::indexer::Indexer;
+use kbo_kafka::files::records::{Record, records_of};
+use kbo_kafka::files::segment::Verifier;
 
+use super::testing::*;
 use super::*;
-use crate::error::Error;
 use crate::format::index_frame::frame;
-use crate::kafka::indexer::Indexer;
-use crate::kafka::segment::Verifier;
 
-pub(crate) const SEGMENT: &[u8] = include_bytes!("../../testdata/records/00000000000000000000.log");
 /// What the library itself reads from the segment.
 const RECORDS: &str = include_str!("../../testdata/records/records.tsv");
-
-pub(crate) fn line(record: &Record<'_>) -> String {
-    let text =
-        |bytes: Option<&[u8]>| bytes.map_or_else(|| "null".to_owned(), |b| String::from_utf8_lossy(b).into_owned());
-    let (time, key, value) = (record.timestamp.unwrap_or(-1), text(record.key), text(record.value));
-    let mut line = format!("{}\t{time}\t{key}\t{value}", record.offset);
-    for (name, value) in &record.headers {
-        line.push_str(&format!("\t{}={}", text(Some(name)), text(*value)));
-    }
-    line
-}
 
 /// The index of a replica with this segment.
 fn gathered(segment: &[u8], portion: usize) -> Vec<u8> {

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use jiff::Timestamp;
-use kbo_archive::Error;
-use kbo_archive::checkpoint::Offsets;
-use kbo_archive::partitions::Template;
 use kbo_archive::store::capture::{CaptureFile, PartitionLog};
 use kbo_archive::store::{OpenBackup, verify_held};
-use kbo_archive::topics::{Blueprint, Opened, holdings, look, records_of};
+use kbo_archive::topics::{Blueprint, Opened, holdings, look};
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::StageRequest;
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_core::topics::Committed;
+use kbo_disk::Error;
+use kbo_kafka::files::checkpoint::Offsets;
+use kbo_kafka::files::records::records_of;
+use kbo_node::data::partitions::Template;
 
 use crate::golden::scratch;
 use crate::topics::{WATCH, all_of, read};

@@ -4,11 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::{DirStore, VerifyReport, verify_backup, verify_deep};
-use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::RunId;
+use kbo_core::inventory::DirSpec;
 use kbo_core::manifest::{Consistency, FORMAT, FenceProof, FrozenNode, Manifest};
 use kbo_core::ports::store::BackupStore;
+use kbo_node::data::{snapshot, writer};
 
 use crate::golden::{NEWEST, copy, scratch, stage_one};
 use crate::sample::{id, put};
@@ -53,7 +55,7 @@ async fn changed(change: &dyn Fn(&Path), manifest_too: &dyn Fn(&mut Manifest)) -
             .collect();
         snapshot::take(&run, &specs).unwrap();
         let mut bytes = Vec::new();
-        let options = writer::Options { level: 1, threads: 1 };
+        let options = Options { level: 1, threads: 1 };
         let report = writer::write(&run, &specs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         put(writer.as_ref(), &archive.name, &bytes).await;
         (archive.size, archive.sha256, archive.raw_size) = (report.size, report.sha256, report.raw_size);

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::{BackupId, ClusterName, RunId};
-use kbo_core::inventory::{Dataset, Role};
+use kbo_core::inventory::{Dataset, DirSpec, Role};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, DirRecord, FileList, Manifest, NodeRecord, Sha256};
 use kbo_core::ports::store::{BackupStore, BackupWriter, Stored};
+use kbo_node::data::{snapshot, writer};
 use sha2::Digest;
 use tempfile::TempDir;
 
@@ -121,7 +122,7 @@ async fn real_backup(store: &DirStore, id: &BackupId, dirs: &[NodeDir<'_>]) -> M
         let specs: Vec<_> = paths.iter().map(spec).collect();
         snapshot::take(&run, &specs).unwrap();
         let mut bytes = Vec::new();
-        let options = writer::Options { level: 1, threads: 1 };
+        let options = Options { level: 1, threads: 1 };
         let report = writer::write(&run, &specs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         let name = ArchiveRecord::file_name(&node, *dataset);
         let stored = put(writer.as_ref(), &name, &bytes).await;

@@ -4,14 +4,16 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use kbo_archive::repack::recode;
+use kbo_archive::format::encoder::Options;
+use kbo_archive::format::repack::recode;
+use kbo_archive::format::{file_list, reader};
 use kbo_archive::store::DirStore;
 use kbo_archive::topics::{Files, Watch};
-use kbo_archive::writer::Options;
-use kbo_archive::{DirSpec, Error, file_list, reader, snapshot, writer};
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::{ArchiveRecord, FORMAT};
 use kbo_core::ports::store::BackupStore;
+use kbo_disk::Error;
+use kbo_node::data::{snapshot, writer};
 use tempfile::TempDir;
 
 use crate::golden::{NEWEST, copy};

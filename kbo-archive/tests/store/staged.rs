@@ -4,12 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, stage};
 use kbo_core::ids::BackupId;
+use kbo_core::inventory::DirSpec;
 use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::node::StageRequest;
 use kbo_core::ports::store::BackupStore;
-use kbo_core::report::chain;
+use kbo_core::run::report::chain;
+use kbo_node::data::stage;
 
 /// All files and links below a folder, with path and content.
 pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {

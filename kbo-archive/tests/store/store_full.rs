@@ -5,11 +5,11 @@ use std::process::Command;
 
 use kbo_archive::store::DirStore;
 use kbo_core::ids::RunId;
-use kbo_core::journal::Entry;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::stream::StreamError;
+use kbo_core::run::journal::Entry;
 use tempfile::TempDir;
 
 use crate::sample::{ID, backup, dev, id, manifest, put};

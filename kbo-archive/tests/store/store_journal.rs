@@ -3,9 +3,9 @@ use std::fs;
 use jiff::Timestamp;
 use kbo_archive::store::DirStore;
 use kbo_core::ids::RunId;
-use kbo_core::journal::Entry;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::StoreError;
+use kbo_core::run::journal::Entry;
 
 use crate::sample::{dev, new_store};
 

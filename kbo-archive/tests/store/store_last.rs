@@ -3,10 +3,10 @@
 use std::fs;
 
 use kbo_archive::store::DirStore;
-use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::backups::last_run::{RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::BackupStore;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::run_record;
 
 pub(crate) fn run(ended: i64, outcome: Outcome) -> RunRecord {

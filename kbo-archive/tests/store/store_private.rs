@@ -59,7 +59,7 @@ async fn every_path_of_a_store_and_of_an_export_is_for_its_owner_alone_whatever_
         .await
         .unwrap();
     store
-        .note_run(&run(100, kbo_core::report::Outcome::Done))
+        .note_run(&run(100, kbo_core::run::report::Outcome::Done))
         .await
         .unwrap();
     let unfinished = store.begin(&id("20261122T050000Z"), BackupKind::Data).await.unwrap();

@@ -3,14 +3,15 @@
 use std::fs;
 use std::path::Path;
 
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::DirStore;
 use kbo_archive::topics::{Chosen, Opened, Watch, cat, live, look, unindexed};
-use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::RunId;
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::FORMAT;
 use kbo_core::ports::store::BackupStore;
-use kbo_core::topics::{Codec, Picture, diff};
+use kbo_core::topics::{ClusterContents, Codec, diff};
+use kbo_node::data::{snapshot, writer};
 use tempfile::TempDir;
 
 use crate::golden::{NEWEST, copy, scratch, stage_one};
@@ -41,7 +42,7 @@ async fn rewritten() -> (TempDir, DirStore) {
         let specs = specs(archive.dataset, archive.dirs.len(), &node);
         snapshot::take(&run, &specs).unwrap();
         let mut bytes = Vec::new();
-        let options = writer::Options { level: 1, threads: 1 };
+        let options = Options { level: 1, threads: 1 };
         let report = writer::write(&run, &specs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         put(backup.as_ref(), &archive.name, &bytes).await;
         (archive.size, archive.sha256, archive.raw_size) = (report.size, report.sha256, report.raw_size);
@@ -64,9 +65,13 @@ fn specs(dataset: Dataset, count: usize, node: &Path) -> Vec<DirSpec> {
     (0..count).map(spec).collect()
 }
 
-pub(crate) fn read(backup: &dyn Opened, picture: &Picture, chosen: &Chosen) -> Vec<(i32, i64, Option<Vec<u8>>)> {
+pub(crate) fn read(
+    backup: &dyn Opened,
+    picture: &ClusterContents,
+    chosen: &Chosen,
+) -> Vec<(i32, i64, Option<Vec<u8>>)> {
     let mut records = vec![];
-    let mut take = |partition: i32, record: &kbo_archive::topics::Record<'_>| {
+    let mut take = |partition: i32, record: &kbo_kafka::files::records::Record<'_>| {
         records.push((partition, record.offset, record.key.map(<[u8]>::to_vec)));
         Ok(true)
     };
@@ -169,7 +174,7 @@ async fn only_the_chosen_records_are_read() {
     assert!(read(&*backup, &picture, &all_of("unknown")).is_empty());
 
     let mut seen = 0;
-    let mut two = |_: i32, _: &kbo_archive::topics::Record<'_>| {
+    let mut two = |_: i32, _: &kbo_kafka::files::records::Record<'_>| {
         seen += 1;
         Ok(seen < 2)
     };
@@ -189,7 +194,7 @@ async fn a_running_cluster_is_compared_with_its_backup_by_its_files() {
         let holdings = live::parse(&live::gather(&specs).unwrap()).unwrap();
         (archive.name.clone(), holdings)
     });
-    let live = Picture::of(gathered.collect());
+    let live = ClusterContents::of(gathered.collect());
     assert_eq!(live.groups, picture.groups);
     assert_eq!(diff(&picture, &live), []);
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use kbo_core::ssh_config::matches;
+use kbo_core::config::ssh_config::matches;
 
 use super::{Code, Finding, Host, Report, Severity};
 use crate::certificate::Facts;

@@ -182,7 +182,7 @@ impl Brokers {
             }
         }
         self.sync();
-        kbo_archive::chunked::compress(&new).unwrap().len() as u64
+        kbo_archive::format::chunked::compress(&new).unwrap().len() as u64
     }
 
     fn sync(&self) {

@@ -97,7 +97,7 @@ impl Bench<'_> {
 
     /// A first backup into a new repository, and its restore.
     fn there_and_back(&self, repository: &Repository, brokers: &Brokers) -> [Cost; 2] {
-        kbo::kbo_repository::create(repository).unwrap();
+        kbo_repository::create(repository).unwrap();
         brokers.warm();
         let backup = ordered(repository, Action::Backup(1), brokers.root());
         let target = self.work.join("restored");

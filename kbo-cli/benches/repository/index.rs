@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use kbo::kbo_repository::{Backend, Blob, BlobKind, Directory, Kind, PUBLISHED, Pack, Repository, list_pack};
 use kbo_core::manifest::Sha256;
 use kbo_core::secret::Secret;
+use kbo_repository::{Backend, Blob, BlobKind, Directory, Kind, PUBLISHED, Pack, Repository, list_pack};
 
 use crate::brokers::{Batches, Brokers};
 use crate::data::random;

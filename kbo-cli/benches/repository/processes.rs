@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 use std::{fmt, fs};
 
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 use serde::{Deserialize, Serialize};
 
 /// Of one backup or restore.

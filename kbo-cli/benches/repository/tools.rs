@@ -82,7 +82,7 @@ impl Tool {
         let home = tempfile::tempdir_in(work).unwrap();
         let tool = Self { kind, home };
         match &tool.kind {
-            Kind::Repository(_) => drop(kbo::kbo_repository::create(&centre::settings(&tool.store())).unwrap()),
+            Kind::Repository(_) => drop(kbo_repository::create(&centre::settings(&tool.store())).unwrap()),
             Kind::Restic(program) => drop(run(tool.restic(program).arg("init"))),
             Kind::Borg => drop(run(tool.borg().args(["init", "--encryption=repokey"]))),
             Kind::Archives(_) | Kind::Tar => fs::create_dir(tool.store()).unwrap(),

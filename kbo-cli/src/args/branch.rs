@@ -66,7 +66,7 @@ pub(crate) struct BranchSource {
 
 impl BranchSource {
     pub(crate) fn is_live(&self) -> bool {
-        self.backup == kbo::branch::LIVE
+        self.backup == kbo::cli::branch::LIVE
     }
 }
 

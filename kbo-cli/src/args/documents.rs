@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use figment::Figment;
 use figment::providers::{Format, Toml};
-use kbo::types::{Config, Raw};
+use kbo::cli::types::Raw;
+use kbo::types::Config;
 
 use super::Cli;
 
@@ -92,7 +93,7 @@ fn mentions(text: &str) -> Vec<String> {
 }
 
 /// Splits a call into words as a shell does. `None` for an unclosed quote.
-fn words(call: &str) -> Option<Vec<String>> {
+pub(super) fn words(call: &str) -> Option<Vec<String>> {
     let call = call.split(['>', '|', ';', '&']).next().unwrap_or(call);
     let mut words = vec![String::new()];
     let mut quote = None;

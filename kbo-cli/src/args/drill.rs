@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kbo::types::ScheduleName;
+use kbo::cli::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {

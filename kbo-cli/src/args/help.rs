@@ -19,7 +19,39 @@ const EXIT_CODES: &str = "Exit codes:
     7  done, but something needs attention
   130  interrupted, and undone";
 
-const SHARED: &str = "Options of every command";
+const SHARED: &str = "Shared options";
+
+/// How many groups `kbo --help` shows. `kbo help` has all.
+const EVERYDAY: usize = 2;
+
+/// Whether a shared option, by its id, does something in a command. `name` are the words after `kbo`.
+fn is_used(option: &str, name: &str) -> bool {
+    let first = name.split(' ').next().unwrap_or_default();
+    let is_among = |commands: &str| commands.split(", ").any(|command| command == first || command == name);
+    match option {
+        "config" => !is_among("capture, init, import-config, completions"),
+        "compose" | "container" => !is_among("capture, ssh-setup, role, import-config, completions"),
+        "namespace" | "context" => !is_among("capture, ssh-setup, import-config, completions"),
+        "with_data" => is_among("backup, restore, reset, check, init, menu"),
+        "trust_restart" => {
+            is_among("backup, restore, reset, check, previous restore, recover, menu")
+                || is_among("start, stop, restart, run, remove, format, certs deploy")
+        }
+        "on_second" => {
+            is_among("list, show, topics, cat, diff, verify, drill, restore, reset, replay, branch, image")
+                || is_among("run, pin, unpin, rotate, repository, copy, export")
+        }
+        "progress" => {
+            is_among("backup, restore, reset, branch, capture, image, verify, drill, replay, previous restore, recover")
+                || is_among("start, stop, restart, run, remove, format, certs deploy, menu")
+                || is_among("status, topics, cat, diff, export, import, copy, repository copy, repository check")
+        }
+        "verbose" => !is_among("branches, role, import-config, completions"),
+        "quiet" => !is_among("branches, role, completions"),
+        "json" => !is_among("menu"),
+        _ => true,
+    }
+}
 
 /// What `help.txt` says of a command.
 pub(crate) struct Entry {
@@ -57,47 +89,64 @@ pub(crate) fn entries() -> Vec<Entry> {
 pub(crate) fn command() -> Command {
     let (root, entries) = (Cli::command(), entries());
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
-    let (mut list, mut group) = (String::new(), "");
-    for entry in &entries {
-        let Some(summary) = entry.summary else { continue };
-        if std::mem::replace(&mut group, entry.group) != entry.group {
-            list.push_str(&format!("\n{header}{group}:{header:#}\n"));
+    let list = |groups: usize| {
+        let mut list = String::new();
+        for group in entries.chunk_by(|one, next| one.group == next.group).take(groups) {
+            list.push_str(&format!("{header}{}:{header:#}\n", group[0].group));
+            for (name, summary) in group.iter().filter_map(|entry| Some((entry.name, entry.summary?))) {
+                list.push_str(&format!("  {literal}{name:<15}{literal:#}{summary}\n"));
+            }
+            list.push('\n');
         }
-        list.push_str(&format!("  {literal}{:<15}{literal:#}{summary}\n", entry.name));
-    }
-    let template = format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n`kbo COMMAND --help` shows examples, and the options of that command.\n\n\
-         {header}{SHARED}:{header:#}\n{{options}}{{after-help}}"
-    );
+        list + "`kbo COMMAND --help` shows examples and options, and `kbo --version` the version."
+    };
+    let everyday = list(EVERYDAY) + "\n`kbo help` lists all commands, and the exit codes.";
     // The long form of clap puts an empty line between any two options.
     let help = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort);
-    root.disable_help_flag(true)
+    let root = root
+        .disable_help_flag(true)
         .arg(help.global(true).help("Print help"))
-        .mut_args(|option| match option.is_global_set() {
-            true => option.help_heading(SHARED),
-            false => option,
+        .mut_args(|option| {
+            if option.is_global_set() {
+                option.help_heading(SHARED)
+            } else {
+                option
+            }
         })
-        .help_template(template)
-        .after_help(EXIT_CODES)
-        .mut_subcommands(|command| with_examples(command, "", &entries))
+        .help_template("{about}\n\n{usage-heading} {usage}\n\n{before-help}")
+        .before_help(StyledStr::from(everyday))
+        .before_long_help(StyledStr::from(list(usize::MAX) + "\n\n" + EXIT_CODES))
+        // For the manual pages and the reference.
+        .after_long_help(EXIT_CODES);
+    let shared = Vec::from_iter(root.get_arguments().filter(|option| option.is_global_set()).cloned());
+    root.mut_subcommands(|command| described(command, "", &entries, &shared))
 }
 
-fn with_examples(command: Command, above: &str, entries: &[Entry]) -> Command {
+/// Gives a command its examples, and hides the shared options that it does not use.
+fn described(command: Command, above: &str, entries: &[Entry], shared: &[Arg]) -> Command {
     let name = format!("{above}{}", command.get_name());
     let Some(entry) = entries.iter().find(|entry| entry.name == name) else {
         return command;
     };
     let header = *command.get_styles().get_header();
     let examples = format!("{header}Examples:{header:#}\n{}", entry.examples.join("\n"));
+    let shown = |option: &Arg| {
+        option
+            .clone()
+            .hide(option.is_hide_set() || !is_used(option.get_id().as_str(), &name))
+    };
     command
+        .args(shared.iter().map(shown))
         .before_help(StyledStr::from(examples))
         .help_template("{about}\n\n{before-help}{usage-heading} {usage}\n\n{all-args}")
-        .mut_subcommands(|inner| with_examples(inner, &format!("{name} "), entries))
+        .mut_subcommands(|inner| described(inner, &format!("{name} "), entries, shared))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::documents::complaint;
+    use clap::FromArgMatches;
+
+    use super::super::documents::{complaint, words};
     use super::*;
 
     fn help(words: &str) -> String {
@@ -143,19 +192,55 @@ mod tests {
     }
 
     #[test]
-    fn everyday_commands_come_first_and_the_options_of_every_command_last() {
+    fn the_first_help_is_short_and_leads_to_all_commands() {
+        let short = help("kbo");
+        assert!(short.lines().count() <= 40, "{short}");
+        for part in ["\n  backup ", "\n  branch ", "`kbo help`"] {
+            assert!(short.contains(part), "{short}");
+        }
+        let long = command().try_get_matches_from(["kbo", "help"]).unwrap_err().to_string();
+        for entry in entries().iter().filter(|entry| entry.summary.is_some()) {
+            assert!(long.contains(&format!("\n  {} ", entry.name)), "{long}");
+        }
+        assert!(long.contains("Exit codes"), "{long}");
+    }
+
+    #[test]
+    fn a_command_shows_the_shared_options_that_it_uses_and_takes_all() {
+        assert!(help("kbo backup").contains("--with-data") && !help("kbo list").contains("--with-data"));
+        assert!(help("kbo certs deploy").contains("--trust-restart") && !help("kbo certs make").contains("--trust"));
+        for call in [
+            "kbo --trust-restart list",
+            "kbo list --trust-restart",
+            "kbo certs --trust-restart make",
+        ] {
+            let cli = Cli::from_arg_matches(&command().try_get_matches_from(call.split(' ')).unwrap()).unwrap();
+            assert!(cli.global.trust_restart, "{call}");
+        }
+        for entry in entries()
+            .iter()
+            .filter(|entry| !["copy", "repository copy"].contains(&entry.name))
+        {
+            let example = entry.examples[0]
+                .split(" #")
+                .next()
+                .unwrap()
+                .replace("sudo ", "")
+                .replace("$USER", "me");
+            let matches = command().try_get_matches_from(words(&example).unwrap()).unwrap();
+            let command = Cli::from_arg_matches(&matches).unwrap().command.unaliased();
+            assert_eq!(
+                is_used("on_second", entry.name),
+                command.works_on_second(),
+                "{}",
+                entry.name
+            );
+        }
+    }
+
+    #[test]
+    fn examples_come_first_and_the_shared_options_last() {
         for (call, parts) in [
-            (
-                "kbo",
-                &[
-                    "Every day:\n  backup ",
-                    "\n  restore ",
-                    "Set up:",
-                    SHARED,
-                    "--json",
-                    "Exit codes",
-                ][..],
-            ),
             (
                 "kbo restore",
                 &[
@@ -165,7 +250,7 @@ mod tests {
                     "--topic <",
                     SHARED,
                     "--config",
-                ],
+                ][..],
             ),
             (
                 "kbo schedule install",

@@ -19,18 +19,17 @@ mod topics;
 
 use std::path::PathBuf;
 
-use clap::parser::ValueSource;
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use kbo::discovery::Choice;
-use kbo::types::{BackupName, ScheduleName};
-
-use crate::progress::ProgressMode;
 pub(crate) use branch::{BranchArgs, BranchSource, BranchesAction, BranchesArgs, ImageArgs};
 pub(crate) use capture::CaptureArgs;
 pub(crate) use certs::{CertsAction, CertsArgs, CertsCheckArgs, CertsDeployArgs, CertsMakeArgs, RestartAfter};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 pub(crate) use containers::{CreateArgs, FormatArgs, OrderArgs, PowerArgs, RestartArgs};
 pub(crate) use drill::{DrillArgs, RelayAgentArgs};
 pub(crate) use generate::{CompletionsArgs, GenerateArgs, Generated};
+use kbo::cli::types::ScheduleName;
+use kbo::discovery::Choice;
+use kbo::types::BackupName;
 pub(crate) use previous::{PreviousAction, PreviousArgs, ReleaseArgs, ReplacedArgs};
 pub(crate) use repository::{CopyArgs, CopyTarget, KeyAction, RepositoryAction, RepositoryArgs, RepositoryCheckArgs};
 pub(crate) use schedule::{InstallArgs, RemoveArgs, ScheduleAction, ScheduleArgs, ScheduleRoot, Scheduler};
@@ -39,7 +38,9 @@ pub(crate) use store::{AdoptArgs, ExportArgs, ImportArgs, PinArgs, ReportArgs, R
 pub(crate) use time::{Bound, Time};
 pub(crate) use topics::{CatArgs, DiffArgs, Format, Isolation, ReplayArgs, TopicsArgs};
 
-/// Back up a whole Kafka cluster, and restore it or a single topic exactly
+use crate::progress::ProgressMode;
+
+/// Back up a Kafka cluster and restore it exactly, or give each test a Kafka of its own
 #[derive(Debug, Parser)]
 #[command(name = "kbo", version, max_term_width = 110)]
 pub(crate) struct Cli {
@@ -49,7 +50,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// Options of every command.
+/// Options that commands share. Each command takes all, and its help shows those that it uses.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Global {
     /// Configuration file [default: ./kbo.toml, ~/.config/kbo/kbo.toml, /etc/kbo/kbo.toml; without any, this folder's Compose project]

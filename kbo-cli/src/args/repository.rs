@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
-use kbo::Which;
-use kbo::backups::Part;
-use kbo::types::ScheduleName;
+use kbo::cli::StoreKind;
+use kbo::cli::backups::Part;
+use kbo::cli::types::ScheduleName;
 
 #[derive(Debug, Args)]
 pub(crate) struct RepositoryArgs {
@@ -120,11 +120,11 @@ pub(crate) enum CopyTo {
     Repository,
 }
 
-impl From<CopyTo> for Which {
+impl From<CopyTo> for StoreKind {
     fn from(to: CopyTo) -> Self {
         match to {
-            CopyTo::Store => Which::Store,
-            CopyTo::Repository => Which::Repository,
+            CopyTo::Store => StoreKind::Store,
+            CopyTo::Repository => StoreKind::Repository,
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use kbo::schedule::{Calendar, Cron, RunKind, Times, user_name};
-use kbo::types::ScheduleName;
+use kbo::cli::schedule::{Calendar, user_name};
+use kbo::cli::types::ScheduleName;
+use kbo::schedule::{Cron, RunKind, Times};
 
 #[derive(Debug, Args)]
 pub(crate) struct ScheduleArgs {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use kbo::backups::Part;
+use kbo::cli::backups::Part;
 use kbo::types::{BackupName, ClusterId};
 
 use super::ScheduleRoot;

@@ -189,7 +189,7 @@ impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::parse(text, kbo::types::now(), zone_of_machine().as_ref())
+        Self::parse(text, kbo::cli::types::now(), zone_of_machine().as_ref())
     }
 }
 

@@ -1,6 +1,6 @@
 //! `kbo adopt`: accepts that the cluster was reformatted, with another cluster id or with the same.
 
-use kbo::text::{counted, quoted, some_of};
+use kbo::cli::text::{counted, quoted, some_of};
 use kbo::types::ClusterId;
 
 use super::{Context, Ended, Error, Outcome, show};

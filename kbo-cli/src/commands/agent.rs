@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use crate::args::Command;
-
 /// Waits until the helper containers that this process has started are removed.
-pub(crate) use kbo_transport::docker::helpers_gone;
+pub(crate) use kbo_transport::carriers::docker::helpers_gone;
+
+use crate::args::Command;
 
 /// Serves as one of these processes; `None` for any other command.
 pub(crate) fn run(command: &Command) -> Option<ExitCode> {
@@ -62,10 +62,10 @@ fn store() -> ExitCode {
         .without_time()
         .init();
     let services = kbo_archive::store::Services {
-        replace: kbo::files::publish,
-        repository: kbo::stores::repository,
+        replace: kbo::cli::files::publish,
+        repository: kbo::cli::stores::repository,
     };
-    let served = kbo_archive::standard_streams::open()
+    let served = kbo_disk::standard_streams::open()
         .and_then(|(input, output)| runtime.block_on(kbo_archive::store::serve(input, output, services)));
     // Some threads may be blocked in system calls until the disk answers.
     std::process::exit(i32::from(served.is_err()));
@@ -77,7 +77,8 @@ mod linux {
     use std::process::ExitCode;
     use std::time::Duration;
 
-    use kbo_transport::agent::{AgentLimits, serve_stdio};
+    use kbo_node::agent::serve::AgentLimits;
+    use kbo_node::agent::stdio::serve_stdio;
 
     use super::serve;
     use crate::args::{AgentArgs, Command};
@@ -86,21 +87,19 @@ mod linux {
         Some(match command {
             Command::Agent(args) => node(args),
             // Freezes a container for the agent that started this process.
-            Command::FreezeAgent => {
-                kbo_transport::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-            }
+            Command::FreezeAgent => kbo_node::local::serve_switch().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
             Command::JobAgent => {
                 log_warnings();
-                serve("the keeper of the Job", kbo_transport::agent::keep_job())
+                serve("the keeper of the Job", kbo_node::agent::keeper::keep_job())
             }
             Command::AttachAgent { pid } => {
-                crate::output::line(&kbo_transport::node::serve_attach(*pid));
+                crate::output::line(&kbo_node::local::serve_attach(*pid));
                 ExitCode::SUCCESS
             }
             Command::Survey(args) => survey(&args.socket),
-            Command::DrillAgent => serve("the rehearsal", kbo_transport::drill::serve()),
-            Command::BranchAgent => serve("the host of branches", kbo_transport::branch::serve()),
-            Command::RelayAgent(args) => serve("the relay", kbo_transport::ssh::relay::serve(&args.socket)),
+            Command::DrillAgent => serve("the rehearsal", kbo_sandbox::drill::serve()),
+            Command::BranchAgent => serve("the host of branches", kbo_sandbox::branch::serve()),
+            Command::RelayAgent(args) => serve("the relay", kbo_transport::carriers::ssh::relay::serve(&args.socket)),
             _ => return None,
         })
     }
@@ -114,7 +113,7 @@ mod linux {
                 return ExitCode::FAILURE;
             }
         };
-        crate::output::line(&runtime.block_on(kbo_transport::survey::answer(socket)));
+        crate::output::line(&runtime.block_on(kbo_node::survey::answer(socket)));
         ExitCode::SUCCESS
     }
 

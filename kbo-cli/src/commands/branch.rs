@@ -115,7 +115,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
 /// Runs the command and passes signals on to it. Returns its exit code, or 128 and the number of the signal that has ended it.
 async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arguments: &[OsString]) -> io::Result<u8> {
     let (mut interrupts, mut terminations) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let mut hangups = (!kbo::system::ignores_hangup())
+    let mut hangups = (!kbo::cli::system::ignores_hangup())
         .then(|| signal(SignalKind::hangup()))
         .transpose()?;
     interrupt::leave_to_command();

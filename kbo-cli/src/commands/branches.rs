@@ -1,8 +1,9 @@
 //! `kbo branches`
 
-use kbo::branch::{BranchInfo, BranchList, BranchState, Branches};
-use kbo::text::{ago, counted, human};
-use kbo::types::now;
+use kbo::branch::BranchInfo;
+use kbo::cli::branch::{BranchList, BranchState, Branches};
+use kbo::cli::text::{ago, counted, human};
+use kbo::cli::types::now;
 use serde_json::json;
 
 use super::Ended;

@@ -1,7 +1,7 @@
 //! `kbo verify --server`: backups in a bucket, by the checksums that its server keeps.
 
-use kbo::backups::ByServer;
-use kbo::text::{agreeing, counted, some_of};
+use kbo::cli::backups::ByServer;
+use kbo::cli::text::{agreeing, counted, some_of};
 use serde_json::json;
 
 use super::{Context, Ended, Outcome, verify};

@@ -1,7 +1,7 @@
 //! `kbo capture`
 
+use kbo::cli::text::{counted, human};
 use kbo::seed::{Capture, Captured};
-use kbo::text::{counted, human};
 
 use super::drill::watcher;
 use super::{Ended, Error, Needs, Outcome};

@@ -6,14 +6,13 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use csv::Cells;
 use jiff::Timestamp;
-use kbo::backups::{Chosen, ReadError, Record, replica_warnings};
-use kbo::text::counted;
+use kbo::cli::backups::{Chosen, ReadError, Record, replica_warnings};
+use kbo::cli::text::counted;
 use kbo::types::Topic;
 use serde::Serialize;
 use serde_json::Value;
-
-use csv::Cells;
 
 use super::source::Reading;
 use super::topics::moment;

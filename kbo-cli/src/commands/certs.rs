@@ -1,6 +1,7 @@
 //! `kbo certs check`, `kbo certs make`, `kbo certs deploy`
 
-use kbo::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Facts, Finding, Make, RestartKind, Severity};
+use kbo::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Make};
+use kbo::cli::certs::{Facts, Finding, RestartKind, Severity};
 
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;
@@ -107,7 +108,7 @@ fn show_check(report: &CheckReport) {
     };
     let left = match set.days_left {
         ..0 => "expired".to_owned(),
-        days => format!("{} left", kbo::text::counted(days, "day")),
+        days => format!("{} left", kbo::cli::text::counted(days, "day")),
     };
     let until = format!("{} ({left})", facts.not_after);
     let rows = [

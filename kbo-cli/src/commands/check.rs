@@ -1,9 +1,9 @@
 //! `kbo check`: the preflight of a backup, and what else would fail it.
 
 use kbo::check::CheckReport;
+use kbo::cli::status::role_of;
+use kbo::cli::text::human;
 use kbo::schedule::Schedules;
-use kbo::status::role_of;
-use kbo::text::human;
 
 use super::status::state_heading;
 use super::{Context, Ended, Error, show};

@@ -13,7 +13,7 @@ use crate::paint::Tone;
 /// The JSON data of `--dry-run`.
 #[derive(Serialize)]
 struct DryRun<'a> {
-    plan: &'a kbo::types::Plan,
+    plan: &'a kbo::cli::types::Plan,
     findings: &'a [Finding],
 }
 

@@ -1,6 +1,6 @@
 //! `kbo copy`: backups from one store into another.
 
-use kbo::Which;
+use kbo::cli::StoreKind;
 use kbo::hooks::{Job, RunKind};
 use serde_json::json;
 
@@ -15,8 +15,8 @@ pub(super) async fn run(context: &Context, args: &CopyArgs) -> Ended {
     let hooks = args.is_recorded().then(|| context.cluster.hooks(job));
     let (backups, backup) = (context.catalog(), args.backup.as_deref());
     let report = match args.to {
-        CopyTarget::Store => backups.copy(backup, Which::Store).await,
-        CopyTarget::Repository => backups.copy(backup, Which::Repository).await,
+        CopyTarget::Store => backups.copy(backup, StoreKind::Store).await,
+        CopyTarget::Repository => backups.copy(backup, StoreKind::Repository).await,
         CopyTarget::Second => backups.copy_to_second(backup).await,
     };
     let report = match report {

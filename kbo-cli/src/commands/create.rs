@@ -1,7 +1,7 @@
 //! `kbo run`: creates containers as defined in kbo.toml or as recorded in a backup.
 
-use kbo::containers::{bodies, bodies_in_backup};
-use kbo::types::CreateRequest;
+use kbo::cli::containers::{bodies, bodies_in_backup};
+use kbo::cli::types::CreateRequest;
 use kbo::{Cluster, Wanted};
 
 use super::{Context, Ended, power};

@@ -1,7 +1,8 @@
 //! `kbo format`
 
-use kbo::containers::{formatting, new_cluster_id};
-use kbo::types::{ClusterId, Formatting, Quorum};
+use kbo::cli::containers::{formatting, new_cluster_id};
+use kbo::cli::types::{Formatting, Quorum};
+use kbo::types::ClusterId;
 use kbo::{Plan, Session};
 
 use super::{Context, Ended, Error, Outcome, conduct, locking};

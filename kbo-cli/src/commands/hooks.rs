@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use kbo::Report;
-use kbo::hooks::{HookReport, Job, RunHooks, RunKind};
+use kbo::cli::hooks::RunHooks;
+use kbo::hooks::{HookReport, Job, RunKind};
 
 use super::{Context, Error, conduct, kind_of};
 use crate::answer::Answer;

@@ -1,7 +1,7 @@
 //! `kbo import-config`: converts the older tool's configuration into a kbo.toml.
 
-use kbo::import::{Overrides, import_files};
-use kbo::text::counted;
+use kbo::cli::import::{Overrides, import_files};
+use kbo::cli::text::counted;
 
 use super::{Ended, Outcome};
 use crate::answer::Answer;
@@ -13,7 +13,7 @@ pub(super) fn run(args: &ImportConfigArgs, global: &Global) -> Ended {
     (overrides.name, overrides.cold) = (args.name.clone(), args.cold.clone());
     let imported = import_files(&args.files, &overrides)?;
     if let Some(out) = args.out.as_ref().filter(|_| !args.dry_run) {
-        kbo::files::output::to(out, &imported.toml, args.force)?;
+        kbo::cli::files::output::to(out, &imported.toml, args.force)?;
     }
     let counts = format!(
         "{} carried over, {} not, {} assumed",

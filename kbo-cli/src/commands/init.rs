@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use kbo::discovery::{self, Choice};
-use kbo::init::{Hosts, Init, Operator, Source};
-use kbo::text::counted;
+use kbo::cli::init::{Hosts, Init, Operator, Source};
+use kbo::cli::text::counted;
+use kbo::discovery::Choice;
 use kbo::{Cancel, Secret, config};
 
 use super::{Context, Ended, Error, Outcome, check};
@@ -17,7 +17,7 @@ pub(super) async fn run(args: &InitArgs, global: &Global) -> Ended {
     logging::start(global.verbose, global.quiet, None)?;
     let mut init = Init::default();
     if !args.dry_run {
-        kbo::files::output::refuse_existing(&args.out, args.force)?;
+        kbo::cli::files::output::refuse_existing(&args.out, args.force)?;
         (init.out, init.force) = (Some(args.out.clone()), args.force);
     }
     (init.name, init.cluster, init.cold) = (args.name.clone(), args.cluster.clone(), args.cold.clone());
@@ -75,7 +75,7 @@ impl Dialogue<'_> {
         (hosts.names, hosts.user, hosts.port) = (args.hosts.clone(), args.user.clone(), args.port);
         (hosts.key, hosts.jump, hosts.r#become) = (args.key.clone(), args.jump.clone(), args.r#become);
         if args.hosts.is_empty() && args.docker.is_none() {
-            if let Some(found) = discovery::find(&global.containers().unwrap_or(Choice::Here)).await? {
+            if let Some(found) = kbo::cli::discovery::find(&global.containers().unwrap_or(Choice::Here)).await? {
                 return Ok(Source::Found(Box::new(found)));
             }
             let answer = self.ask("Hosts of the nodes, separated by spaces: ").await?;

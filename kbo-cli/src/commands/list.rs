@@ -1,9 +1,9 @@
 //! `kbo list`
 
 use jiff::Timestamp;
-use kbo::backups::BackupSummary;
-use kbo::text::{ago, clip, counted, human};
-use kbo::types::{Check, Fault, Place};
+use kbo::cli::backups::BackupSummary;
+use kbo::cli::text::{ago, clip, counted, human};
+use kbo::cli::types::{Check, Fault, Place};
 
 use super::show::or_dash;
 use super::{Context, Ended, verify};

@@ -45,21 +45,22 @@ mod verify;
 
 use std::path::{Path, PathBuf};
 
-use kbo::discovery::{Located, is_note, locate_with_data};
-use kbo::hooks::RunHooks;
-use kbo::schedule::{Mode, Schedules, mount_failure};
-use kbo::text::quoted;
+use kbo::cli::discovery::{is_note, locate_with_data};
+use kbo::cli::hooks::RunHooks;
+use kbo::cli::schedule::mount_failure;
+use kbo::cli::text::quoted;
+use kbo::discovery::Located;
+use kbo::schedule::{Mode, Schedules};
 use kbo::types::Config;
 use kbo::{Accepts, BackupKind, Cancel, Cluster, Locking};
+pub(crate) use kbo::{Error, Outcome};
+use source::read;
 
 use crate::answer::Answer;
 use crate::args::{BackupArgs, BranchSource, Cli, Command, Global, Only, RestoreArgs, ScheduleAction, ScheduleRoot};
 use crate::paint::Tone;
 use crate::progress::Progress;
 use crate::{interrupt, logging, open, output, terminal};
-use source::read;
-
-pub(crate) use kbo::{Error, Outcome};
 
 /// What every command receives.
 pub(crate) struct Context {
@@ -236,7 +237,7 @@ async fn on(cli: &Cli, needs: Needs, work: impl AsyncFnOnce(&Context) -> Ended) 
         hooks::write_metrics(&context, &cli.command, failure == Some(Outcome::Damaged)).await;
     }
     ended.map_err(|error| match &error.hint {
-        Some(hint) if kbo::config::names_section(hint) && is_note(&context.file) => {
+        Some(hint) if kbo::cli::config::names_section(hint) && is_note(&context.file) => {
             let hint = format!("{hint} (`kbo init` writes the kbo.toml of this cluster)");
             error.hint(hint)
         }

@@ -1,6 +1,7 @@
 //! `kbo pin`, `kbo unpin`
 
-use kbo::{Backup, Wanted, new_pin};
+use kbo::cli::new_pin;
+use kbo::{Backup, Wanted};
 use serde_json::json;
 
 use super::{Context, Ended, show};

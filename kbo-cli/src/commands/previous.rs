@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use kbo::Session;
-use kbo::text::counted;
-use kbo::types::{Kept, NodeName};
+use kbo::cli::text::counted;
+use kbo::cli::types::Kept;
+use kbo::types::NodeName;
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, conduct, locking};
@@ -117,7 +118,7 @@ fn answer(kept: &[Kept], failures: &[String]) -> Answer {
         true => {
             let nodes: BTreeSet<&NodeName> = kept.iter().flat_map(Kept::nodes).collect();
             let bytes = kept.iter().map(|kept| kept.bytes).sum();
-            let size = kbo::text::human(bytes);
+            let size = kbo::cli::text::human(bytes);
             (
                 Outcome::Done,
                 format!("{size} of replaced data removed from {}", counted(nodes.len(), "node")),

@@ -1,7 +1,8 @@
 //! `kbo recover`
 
 use kbo::Report;
-use kbo::types::{RefusedJournal, RunId};
+use kbo::cli::types::RefusedJournal;
+use kbo::types::RunId;
 use serde::Serialize;
 
 use super::{Context, Ended};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use kbo::Cluster;
-use kbo::text::some_of;
+use kbo::cli::text::some_of;
 use kbo::types::Hold;
 use serde::Serialize;
 

@@ -2,8 +2,9 @@
 
 use kbo::Wanted;
 use kbo::backups::Contents;
+use kbo::cli::replay::Reached;
 use kbo::prelude::Dataset;
-use kbo::replay::{Existing, Reached, Replay, ReplayEvent, Replayed, Target};
+use kbo::replay::{Existing, Replay, ReplayEvent, Replayed, Target};
 
 use super::source::{Reading, Source};
 use super::{Context, Ended, Error, Outcome, show};

@@ -1,6 +1,6 @@
 //! `kbo report`
 
-use kbo::report::Level;
+use kbo::cli::report::Level;
 
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;

@@ -1,7 +1,7 @@
 //! `kbo repository`: the deduplicating repository itself. What it holds is worked on by the commands for backups.
 
-use kbo::backups::{Inspected, Part};
-use kbo::text::{agreeing, counted, human, one_line};
+use kbo::cli::backups::{Inspected, Part};
+use kbo::cli::text::{agreeing, counted, human, one_line};
 use serde_json::json;
 
 use super::show::{done, table};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kbo::hooks::{Confirm, plan_before_hooks};
+use kbo::cli::hooks::{Confirm, plan_before_hooks};
 use kbo::types::{Dataset, NodeName, Previous};
 use kbo::{Backup, Plan, Restore, Wanted};
 

@@ -1,7 +1,7 @@
 //! `kbo role`
 
+use kbo::cli::kubernetes::{Rights, role};
 use kbo::discovery::{Choice, locate};
-use kbo::kubernetes::{Rights, role};
 
 use super::{Ended, Error, Outcome};
 use crate::answer::Answer;
@@ -12,14 +12,13 @@ pub(super) async fn run(is_instant: bool, global: &Global) -> Ended {
     let namespace = match global.choice() {
         // Before the Role exists, there may be no right to look for pods.
         Choice::Namespace(pods) => Some(pods.place()?),
-        Choice::Here if !kbo::config::is_anywhere(None) => None,
+        Choice::Here if !kbo::cli::config::is_anywhere(None) => None,
         choice => locate(&choice)
             .await?
             .config
-            .pods
-            .into_values()
+            .pods()
             .next()
-            .map(|pod| pod.namespace),
+            .map(|(_, pod)| pod.namespace.clone()),
     };
     let namespace = namespace
         .ok_or_else(|| Error::new(Outcome::Usage, "a Role belongs to a namespace").hint("name it with --namespace"))?;

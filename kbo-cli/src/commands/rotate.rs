@@ -1,6 +1,6 @@
 //! `kbo rotate`
 
-use kbo::types::RotationRequest;
+use kbo::cli::types::RotationRequest;
 
 use super::{Context, Ended, Outcome, show};
 use crate::answer::Answer;

@@ -2,9 +2,10 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use kbo::schedule::{InstallAction, InstallRequest, Mode, RemoveRequest, ScheduleStatus, Scheduler, Schedules, When};
-use kbo::text::counted;
-use kbo::types::ScheduleName;
+use kbo::cli::schedule::{InstallAction, ScheduleStatus, Scheduler};
+use kbo::cli::text::counted;
+use kbo::cli::types::ScheduleName;
+use kbo::schedule::{InstallRequest, Mode, RemoveRequest, Schedules, When};
 use serde::Serialize;
 
 use super::{Context, Ended, Error, Outcome, mode_of};
@@ -49,7 +50,7 @@ async fn install(context: &Context, args: &InstallArgs) -> Ended {
     request.program = args
         .program
         .clone()
-        .map_or_else(kbo::system::own_path, Ok)
+        .map_or_else(kbo::cli::system::own_path, Ok)
         .map_err(|error| {
             Error::new(
                 Outcome::Usage,

@@ -2,9 +2,11 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use kbo::backups::{BackupEvent, Backups, RehearsalRecord};
-use kbo::text::{counted, human, one_line, some_of};
-use kbo::types::{Belonging, FenceProof, FileKind, FileRecord, Listed, Manifest, NodeName, Pin, Place};
+use kbo::backups::{BackupEvent, Backups};
+use kbo::cli::backups::RehearsalRecord;
+use kbo::cli::text::{counted, human, one_line, some_of};
+use kbo::cli::types::{Belonging, FenceProof, FileKind, FileRecord, Place};
+use kbo::types::{Listed, Manifest, NodeName, Pin};
 use kbo::{Backup, Wanted};
 use serde_json::Value;
 

@@ -100,7 +100,7 @@ pub(super) async fn refuse_restore_of_file(cli: &Cli) -> Result<(), Error> {
     if !Path::new(text).is_file() || !Box::pin(is_file(text, &cli.global)).await? {
         return Ok(());
     }
-    let (seed, file) = (Seed::open(text).await?, kbo::text::quoted(text));
+    let (seed, file) = (Seed::open(text).await?, kbo::cli::text::quoted(text));
     refuse_capture(&seed)?;
     Err(Error::new(
         Outcome::Usage,
@@ -116,19 +116,19 @@ fn refuse_capture(seed: &Seed) -> Result<(), Error> {
     let text = format!("{seed} is a capture, which has no node's files to restore");
     Err(Error::new(Outcome::Usage, text).hint(format!(
         "`kbo replay {} --topic NAME` writes its records into the cluster",
-        kbo::text::quoted(&seed.to_string())
+        kbo::cli::text::quoted(&seed.to_string())
     )))
 }
 
 /// What names a backup wins over a file. No backup has a slash.
 async fn is_file(text: &str, global: &Global) -> Result<bool, Error> {
     let exists = Path::new(text).is_file();
-    if text.contains('/') || matches!(text, "latest" | kbo::branch::LIVE) || !exists && !text.ends_with(".tar") {
+    if text.contains('/') || matches!(text, "latest" | kbo::cli::branch::LIVE) || !exists && !text.ends_with(".tar") {
         return Ok(text.contains('/'));
     }
     let doubt = |error: Error| error.hint(format!("if you mean a file, write ./{text}"));
     let config = match locate(&global.choice()).await {
-        Err(_) if global.choices() == 0 && kbo::config::is_absent() => return Ok(true),
+        Err(_) if global.choices() == 0 && kbo::cli::config::is_absent() => return Ok(true),
         _ if !exists || global.second => return Ok(false),
         located => located.map_err(doubt)?.config,
     };

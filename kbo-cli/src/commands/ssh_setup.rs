@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kbo::ssh_setup::{HostReport, Hosts, Operator, SetupReport, SshSetup, hosts_of};
+use kbo::cli::ssh_setup::{HostReport, Hosts, Operator, SetupReport, SshSetup, hosts_of};
 use kbo::{Secret, config};
 use serde_json::json;
 

@@ -1,10 +1,10 @@
 //! `kbo status`
 
 use jiff::Timestamp;
-use kbo::backups::{RehearsalRecord, SecondStatus};
+use kbo::cli::backups::{RehearsalRecord, SecondStatus};
+use kbo::cli::text::{ago, counted};
+use kbo::cli::types::Member;
 use kbo::status::Status;
-use kbo::text::{ago, counted};
-use kbo::types::Member;
 
 use super::schedule::local;
 use super::{Context, Ended};
@@ -31,7 +31,7 @@ pub(super) fn state_heading(context: &Context) -> &'static str {
     match (members.clone().all(is_container), members.any(is_container)) {
         (true, _) => "CONTAINER",
         (false, true) => "STATE",
-        _ if !context.config().pods.is_empty() => "POD",
+        _ if context.config().pods().next().is_some() => "POD",
         (false, false) => "SERVICE",
     }
 }

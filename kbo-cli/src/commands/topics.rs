@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use kbo::Wanted;
-use kbo::backups::{Contents, replica_warnings};
-use kbo::text::{counted, human};
-use kbo::types::{Codec, Dataset, Partition, Topic, is_internal};
+use kbo::backups::Contents;
+use kbo::cli::backups::replica_warnings;
+use kbo::cli::text::{counted, human};
+use kbo::cli::types::{Codec, is_internal};
+use kbo::types::{Dataset, Partition, Topic};
 use serde::Serialize;
 
 use super::show::{self, or_dash, table};

@@ -3,10 +3,12 @@
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use kbo::backups::Endpoint;
-use kbo::text::{counted, human};
-use kbo::types::{Belonging, Listed, Manifest};
-use kbo::{Wanted, new_pin};
+use kbo::Wanted;
+use kbo::cli::backups::Endpoint;
+use kbo::cli::new_pin;
+use kbo::cli::text::{counted, human};
+use kbo::cli::types::Belonging;
+use kbo::types::{Listed, Manifest};
 use serde_json::json;
 
 use super::{Context, Ended, Error, Outcome, show};

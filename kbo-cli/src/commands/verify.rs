@@ -1,9 +1,10 @@
 //! `kbo verify`
 
 use kbo::Wanted;
-use kbo::backups::{Part, VerifyMode};
+use kbo::backups::VerifyMode;
+use kbo::cli::backups::Part;
+use kbo::cli::text::{agreeing, counted, one_line, quoted, some_of};
 use kbo::seed::Seed;
-use kbo::text::{agreeing, counted, one_line, quoted, some_of};
 use serde_json::json;
 
 use super::source::{Reading, Source};

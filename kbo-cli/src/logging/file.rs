@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use kbo::text::{agreeing, counted};
+use kbo::cli::text::{agreeing, counted};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
@@ -43,7 +43,7 @@ struct Inner {
 /// # Errors
 /// Fails if the path cannot be opened or is not a regular file.
 pub(super) fn start(path: &Path) -> anyhow::Result<Option<LogFile>> {
-    let mut writer = Command::new(kbo::system::own_path().context("cannot find the running program")?)
+    let mut writer = Command::new(kbo::cli::system::own_path().context("cannot find the running program")?)
         .arg("log-agent")
         .arg(path)
         .stdin(Stdio::piped())
@@ -177,7 +177,7 @@ impl Inner {
 /// The main function of `kbo log-agent`: appends stdin to the file until it ends.
 pub(crate) fn serve(path: &Path) -> ExitCode {
     let (mut input, mut output) = (io::stdin().lock(), io::stdout().lock());
-    let opened = kbo::files::open_log(path);
+    let opened = kbo::cli::files::open_log(path);
     let told = match &opened {
         Ok(_) => output.write_all(OPEN),
         Err(error) => writeln!(output, "{error}"),

@@ -5,7 +5,7 @@ pub(crate) mod file;
 use std::io::{self, Write};
 use std::path::Path;
 
-use kbo::text::{is_control, printable};
+use kbo::cli::text::{is_control, printable};
 use kbo::{Error, Outcome};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn libraries_are_heard_when_they_warn_and_not_when_they_chatter() {
         let file = ours(LevelFilter::DEBUG);
-        for target in ["kbo", "kbo_core::orchestrator", "kbo_transport::local"] {
+        for target in ["kbo", "kbo_core::orchestrator", "kbo_node::local"] {
             assert!(file.would_enable(target, &Level::DEBUG), "{target}");
         }
         assert!(file.would_enable("bollard", &Level::WARN));

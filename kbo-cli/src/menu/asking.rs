@@ -1,8 +1,8 @@
 //! Asks the questions of a menu entry, one by one. Esc returns to the previous question.
 
 use jiff::Timestamp;
-use kbo::status::{Listed, role_of};
-use kbo::text::agreeing;
+use kbo::cli::status::{Listed, role_of};
+use kbo::cli::text::agreeing;
 use kbo::types::Dataset;
 
 use super::entries::{Ask, Entry, Text, Which};

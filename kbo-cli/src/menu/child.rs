@@ -23,7 +23,7 @@ pub(super) fn run(
     screen.leave();
     announce(inherited, words);
     let handed_over = passphrases::hand_over(known)?;
-    let mut command = Command::new(kbo::system::own_path()?);
+    let mut command = Command::new(kbo::cli::system::own_path()?);
     if let Some(passphrases) = &handed_over {
         command.arg("--passphrases").arg(passphrases.path());
     }

@@ -233,5 +233,5 @@ pub(super) const ENTRIES: &[Entry] = &[
         &[option("How often? (cron)", "--cron", "0 5 * * sun", false)], Consent::Plan),
     entry(Group::SetUp, "Remove a schedule", "its backups are kept", &["schedule", "remove"], &[file("Its name", "cluster")], Consent::Plan),
     entry(Group::SetUp, "Shell completions", "how to install them", &["completions", "--help"], &[], Consent::Free),
-    entry(Group::SetUp, "All commands", "including those not in this menu", &["--help"], &[], Consent::Free),
+    entry(Group::SetUp, "All commands", "including those not in this menu", &["help"], &[], Consent::Free),
 ];

@@ -1,6 +1,7 @@
 //! Overview of the cluster wherever a page has free space: its nodes, its backups, and the results of the last runs.
 
 use jiff::Timestamp;
+use kbo::cli::text::{ago, one_line};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Piece};
@@ -9,7 +10,6 @@ use ratatui::widgets::Paragraph;
 use super::header::{NodeOverview, NodeRow, Overview, StoreOverview};
 use super::{page, rows};
 use crate::paint::{Span, Tone, fitted, state_tone, width};
-use kbo::text::{ago, one_line};
 
 /// Columns between two tables.
 const GAP: usize = 3;
@@ -91,7 +91,7 @@ fn backups(seen: &Overview, now: Timestamp, columns: usize) -> Table {
         (StoreOverview::Listed(listed), Some(cluster)) => rows::of_cluster(listed, cluster),
         _ => vec![],
     };
-    let row = |backup: &&kbo::status::Listed| -> Vec<Span> {
+    let row = |backup: &&kbo::cli::status::Listed| -> Vec<Span> {
         let cells = rows::row(backup, now).into_iter().enumerate();
         let tone = |column, cell: &str| match column {
             rows::STATE => state_tone(cell),
@@ -118,7 +118,7 @@ fn backups(seen: &Overview, now: Timestamp, columns: usize) -> Table {
 }
 
 fn runs(seen: &Overview, now: Timestamp) -> Table {
-    let row = |run: &kbo::types::RunRecord| {
+    let row = |run: &kbo::cli::types::RunRecord| {
         let tone = if run.outcome.is_done() { Tone::Good } else { Tone::Bad };
         vec![
             plain(run.kind.as_str()),

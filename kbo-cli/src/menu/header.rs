@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
-use kbo::status::{ContainerState, Listed, LockOwner, condition};
-use kbo::text::{ago, counted, human, one_line};
-use kbo::types::{ClusterId, Condition, Manifest, RunRecord};
+use kbo::cli::status::{ContainerState, Listed, LockOwner, condition};
+use kbo::cli::text::{ago, counted, human, one_line};
+use kbo::cli::types::{Condition, RunRecord};
+use kbo::types::{ClusterId, Manifest};
 
 use super::rows;
 use crate::paint::{Span, Tone};
@@ -301,8 +302,8 @@ impl Overview {
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::last_run::RunKind;
-    use kbo_core::report::Outcome;
+    use kbo_core::backups::last_run::RunKind;
+    use kbo_core::run::report::Outcome;
     use kbo_testing::run_record;
 
     use super::*;

@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kbo::cli::status::{Cause, role_of};
 use kbo::discovery::{Choice, Located, locate};
 use kbo::schedule::Schedules;
-use kbo::status::{Cause, role_of};
 use kbo::types::Config;
-use kbo::{Kbo, Passphrases, config};
+use kbo::{Kbo, Passphrases};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ pub(super) async fn configuration(choice: &Choice) -> (Configuration, Option<Con
             let cluster = config.cluster_name.to_string();
             (Configuration::Loaded { file, cluster }, Some(config))
         }
-        Err(_) if *choice == Choice::Here && !config::is_anywhere(None) => (Configuration::None, None),
+        Err(_) if *choice == Choice::Here && !kbo::cli::config::is_anywhere(None) => (Configuration::None, None),
         Err(error) => (Configuration::Wrong(error.message), None),
     }
 }

@@ -20,19 +20,19 @@ mod words;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use entries::{Consent, Entry};
+use groups::Group;
+use header::{Configuration, Overview};
 use kbo::types::Config;
 use kbo::{Error, Outcome, Passphrases, Secret};
+use list::{Chosen, List, Place, choose};
+use look::Look;
+use screen::{Gone, Screen};
 use tokio::runtime::Handle;
 
 use crate::answer::Answer;
 use crate::args::Global;
 use crate::output;
-use entries::{Consent, Entry};
-use groups::Group;
-use header::{Configuration, Overview};
-use list::{Chosen, List, Place, choose};
-use look::Look;
-use screen::{Gone, Screen};
 
 /// Whether a menu can be drawn on this terminal.
 pub(crate) fn is_possible() -> bool {
@@ -47,7 +47,7 @@ fn is_dumb() -> bool {
 /// Runs the menu. Returns the exit code of the process.
 pub(crate) fn run(runtime: &Handle, global: &Global) -> u8 {
     if let Some(why) = refusal(global) {
-        let error = Error::new(Outcome::Usage, why).hint("`kbo --help` lists all commands; they work without the menu");
+        let error = Error::new(Outcome::Usage, why).hint("`kbo help` lists all commands; they work without the menu");
         return Answer::from(error).print(global.json);
     }
     let left = Menu::open(runtime, global).and_then(|mut menu| menu.main());

@@ -1,8 +1,8 @@
 //! Formats backups as table rows.
 
 use jiff::Timestamp;
-use kbo::status::{Listed, condition};
-use kbo::text::{ago, clip, counted, human, one_line};
+use kbo::cli::status::{Listed, condition};
+use kbo::cli::text::{ago, clip, counted, human, one_line};
 use kbo::types::Manifest;
 
 /// Column headings for [`row`].

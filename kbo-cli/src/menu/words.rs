@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kbo::text::quoted;
+use kbo::cli::text::quoted;
 
 use super::entries::{Entry, Text};
 use crate::args::Global;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kbo::text::human;
+use kbo::cli::text::human;
 
 use crate::paint::{Span, Tone, width};
 

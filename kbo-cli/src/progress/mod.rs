@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use kbo::text::one_line;
-use kbo::types::{Monitor, MonitorEvent};
+use kbo::cli::text::one_line;
+use kbo::cli::types::Monitor;
+use kbo::types::MonitorEvent;
+use story::RunProgress;
 
 use crate::paint::{self, Span, Tone, fitted, painted};
 use crate::{canvas, output};
-use story::RunProgress;
 
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]

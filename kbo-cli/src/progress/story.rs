@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kbo::text::counted;
-use kbo::types::{NodeName, Operation, Phase, Plan, PlannedPhase, Step};
+use kbo::cli::text::counted;
+use kbo::cli::types::{Plan, PlannedPhase};
+use kbo::types::{NodeName, Operation, Phase, Step};
 
 use super::bars::{self, Moving};
 use super::waits::Waits;

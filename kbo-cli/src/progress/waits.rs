@@ -3,7 +3,8 @@
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
-use kbo::types::{NodeName, Step, Waiting};
+use kbo::cli::types::Waiting;
+use kbo::types::{NodeName, Step};
 
 /// The waits of a phase that have had their line.
 #[derive(Default)]

@@ -3,8 +3,10 @@
 use std::fs;
 use std::sync::Arc;
 
-use kbo::backups::{Backups, Endpoint, VerifyMode};
-use kbo::{Cluster, Kbo, Wanted, Which};
+use kbo::backups::{Backups, VerifyMode};
+use kbo::cli::StoreKind;
+use kbo::cli::backups::Endpoint;
+use kbo::{Cluster, Kbo, Wanted};
 use kbo_core::ports::store::BackupStore;
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 
@@ -48,7 +50,7 @@ async fn the_handle_lists_and_deeply_verifies_backups_in_either_store() {
     backups.init_repository().await.unwrap();
     assert_intact(&scene, "store", 1).await;
 
-    assert_eq!(backups.copy(None, Which::Repository).await.unwrap().copied.len(), 1);
+    assert_eq!(backups.copy(None, StoreKind::Repository).await.unwrap().copied.len(), 1);
     assert_intact(&scene, "store, repository", 2).await;
 
     fs::remove_dir_all(scene.backup()).unwrap();
@@ -66,7 +68,7 @@ fn its_futures_are_send(cluster: &Cluster, backups: &Backups) -> impl Send {
         backups.verify_by_server(None).await?;
         backups.export(&backup, Endpoint::File(file), false).await?;
         backups.import(Endpoint::File(file), None, None).await?;
-        backups.copy(None, Which::Store).await?;
+        backups.copy(None, StoreKind::Store).await?;
         backups.rotate(Default::default(), false).await?;
         backups.adopt(None).await?;
         cluster

@@ -4,12 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::BackupId;
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::CompanionRecord;
 use kbo_core::ports::store::BackupStore;
+use kbo_node::data::{snapshot, writer};
 use serde_json::json;
 
 use crate::repository::{done, repository, with_repository};
@@ -44,7 +45,7 @@ async fn add_stack(scene: &Scene) {
         name: None,
         of_companion: true,
     }];
-    let (run, mut own, options) = (STACK.parse().unwrap(), vec![], writer::Options { level: 1, threads: 1 });
+    let (run, mut own, options) = (STACK.parse().unwrap(), vec![], Options { level: 1, threads: 1 });
     snapshot::take(&run, &dirs).unwrap();
     let report = writer::write(&run, &dirs, options, &mut own, &|_| {}, &|| false).unwrap();
     let db = CompanionRecord::new("db".parse().unwrap(), "db", "postgres:17");

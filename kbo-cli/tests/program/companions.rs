@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use kbo::types::{Access, Companion, Config, Readiness};
+use kbo::cli::types::{Companion, Readiness};
+use kbo::types::{Access, Config};
 use serde_json::{Value, json};
 
 use crate::mock::Mock;
@@ -37,7 +38,7 @@ fn companions_keep_their_order_and_inherit_no_directories() {
     assert_eq!(config.access[&app.name], Access::Local);
     assert_eq!(config.cluster.companions(), [db, app]);
     assert_eq!(config.cluster.start_order().len(), 1);
-    let hosts = kbo::ssh_setup::hosts_of(&config, Path::new("kbo.toml"), &["db".into()]).unwrap();
+    let hosts = kbo::cli::ssh_setup::hosts_of(&config, Path::new("kbo.toml"), &["db".into()]).unwrap();
     assert_eq!(hosts[0].address(), "ops@db.invalid:2222");
     // These are mounts of two containers.
     parsed(

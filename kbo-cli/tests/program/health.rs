@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kbo_archive::store::DirStore;
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::ports::store::BackupStore;
 use kbo_testing::sha256;
 use serde_json::{Value, json};

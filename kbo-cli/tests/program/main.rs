@@ -13,6 +13,7 @@ mod damage;
 mod embedding;
 mod endings;
 mod engines;
+mod fake_cluster;
 mod health;
 mod hooks;
 mod init;

@@ -177,10 +177,7 @@ fn kbo_without_a_command_opens_it_and_without_a_terminal_it_is_misuse() {
         );
     }
     let told = String::from_utf8(scene.kbo(&["menu"]).stderr).unwrap();
-    assert!(
-        told.contains("needs a terminal") && told.contains("kbo --help"),
-        "{told}"
-    );
+    assert!(told.contains("needs a terminal") && told.contains("kbo help"), "{told}");
 }
 
 #[test]

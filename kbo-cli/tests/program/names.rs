@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use kbo_archive::store::DirStore;
-use kbo_core::hold::Restores;
 use kbo_core::ports::control::Control;
+use kbo_core::restore::hold::Restores;
 use serde_json::{Value, json};
 
 use crate::repository::{add, done, with_repository};

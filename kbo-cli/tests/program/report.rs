@@ -10,16 +10,16 @@ use std::fs;
 use jiff::{SignedDuration, Timestamp};
 use kbo::Outcome;
 use kbo_archive::store::DirStore;
-use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::backups::last_run::{RunKind, RunRecord};
 use kbo_core::ports::control::Control;
 use kbo_core::rehearsal::Rehearsal;
 use kbo_testing::run_record;
+use recent::with_recent_backup;
 use serde_json::{Value, json};
 
 use crate::repository::{done, naming_repository};
 use crate::scene::{ID, Scene};
 use crate::second::with_second;
-use recent::with_recent_backup;
 
 /// The backups of data in the golden store of format 2.
 const NEWEST: &str = "20261124T030000Z";

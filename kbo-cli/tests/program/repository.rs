@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kbo_archive::store::{DirStore, ProcessStore, StoreProgram};
-use kbo_core::cancel::Cancel;
 use kbo_core::config::repository::{Password, Repository};
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::BackupStore;
+use kbo_core::run::cancel::Cancel;
 use kbo_testing::conformance;
 use serde_json::Value;
 

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kbo_archive::store::{DirStore, ProcessStore, StoreProgram};
-use kbo_core::cancel::Cancel;
 use kbo_core::ids::{BackupId, ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::machine::Phase;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError};
+use kbo_core::run::cancel::Cancel;
+use kbo_core::run::journal::Entry;
+use kbo_core::run::machine::Phase;
 use kbo_testing::conformance;
 use serde_json::{Value, json};
 

@@ -8,19 +8,19 @@
 
 use std::time::Duration;
 
-use super::duty::Duty;
 use super::host::Host;
 use super::leases::Leases;
-use super::undo::{DutyOutcome, UndoLimits};
-use crate::job::has_completed;
+use super::pending_undo::PendingUndo;
+use super::undo::{UndoLimits, UndoOutcome};
 use crate::ports::clock::Clock;
 use crate::ports::node::{ContainerNow, ContainerState, FactsRequest, Probe, ProbeRequest, StartedAlone};
-use crate::whose::{Exit, is_started_since};
+use crate::run::job::has_completed;
+use crate::run::stopped_by::{Exit, is_started_since};
 
 /// The watch over one container.
 pub(super) struct Keeper<'a> {
     pub(super) node: &'a dyn Host,
-    pub(super) duty: &'a Duty,
+    pub(super) duty: &'a PendingUndo,
     pub(super) clock: &'a dyn Clock,
     pub(super) limits: &'a UndoLimits,
     /// Whether a client waits for the result, which shortens the watch.
@@ -29,9 +29,9 @@ pub(super) struct Keeper<'a> {
 
 impl Keeper<'_> {
     /// Continues a duty that has started a companion. Any other outcome is returned as it is.
-    pub(super) async fn keep_up(&self, leases: &mut Leases, outcome: DutyOutcome) -> DutyOutcome {
+    pub(super) async fn keep_up(&self, leases: &mut Leases, outcome: UndoOutcome) -> UndoOutcome {
         let mut alone = match outcome {
-            DutyOutcome::Out {
+            UndoOutcome::Out {
                 started: Some(alone), ..
             } if self.node.companion().is_some() => alone,
             other => return other,
@@ -52,7 +52,7 @@ impl Keeper<'_> {
             clock.sleep(limits.poll * 4).await;
             let (now, is_late) = (self.node.look().await, clock.monotonic() > until);
             if !leases.is_ours(run) {
-                return DutyOutcome::BySomebodyElse;
+                return UndoOutcome::BySomebodyElse;
             }
             // An exit without an error looks like a stop. But many programs end so after they have waited for Kafka in vain.
             let has_been_well = !ready_for.is_zero() && (has_passed_its_test || has_had_last_try);
@@ -79,7 +79,7 @@ impl Keeper<'_> {
                 }
                 Ok(_) if is_late => break Some("exits whenever it is started"),
                 Ok(_) if !ready_for.is_zero() && clock.monotonic() < last_try && self.exit().await == Exit::Quiet => {}
-                Ok(_) if !leases.seize(run) => return DutyOutcome::BySomebodyElse,
+                Ok(_) if !leases.seize(run) => return UndoOutcome::BySomebodyElse,
                 Ok(_) => {
                     has_had_last_try = clock.monotonic() >= last_try;
                     let started = self.node.start().await;
@@ -95,13 +95,13 @@ impl Keeper<'_> {
             }
         };
         if !leases.seize(run) {
-            return DutyOutcome::BySomebodyElse;
+            return UndoOutcome::BySomebodyElse;
         }
         if self.duty.agreed {
             self.record(leases, &alone);
         }
         let container = self.node.container_name();
-        DutyOutcome::Out {
+        UndoOutcome::Out {
             left_down: left_down.map(|what| format!("the container {container} {what}; it stays down")),
             started: Some(alone),
         }

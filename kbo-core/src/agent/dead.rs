@@ -1,10 +1,10 @@
 //! What dead runs have left on a node. The next run that claims the node undoes it, or only reports it.
 
 use super::companion::Keeper;
-use super::duty::Duty;
 use super::host::Host;
+use super::pending_undo::PendingUndo;
 use super::session::Agent;
-use super::undo::{self, DutyOutcome, Occasion};
+use super::undo::{self, Occasion, UndoOutcome};
 use crate::inventory::Dataset;
 use crate::planted::{self, Planted};
 use crate::ports::node::{LeftUndone, NodeError, NodeErrorKind};
@@ -111,13 +111,13 @@ impl<H: Host> Agent<H> {
             match undo::return_data(&self.node, &mut self.leases, &mut duty, &self.times.undo, &*self.clock).await {
                 Ok(()) => {
                     // Only the client knows whether all nodes have got this far, so no heir of this agent may start Kafka.
-                    if let Err(error) = self.leases.note(&duty.run, duty.grace, Duty::lose_voters) {
+                    if let Err(error) = self.leases.note(&duty.run, duty.grace, PendingUndo::lose_voters) {
                         tracing::warn!(run = %duty.run, %error, "cannot record that the node waits for a client");
                     }
                     self.leases.put_aside(&duty.run);
                     self.given_up.remove(&duty.run);
                 }
-                Err(DutyOutcome::Failed(why)) => {
+                Err(UndoOutcome::Failed(why)) => {
                     self.leases.abandon(&duty.run);
                     self.given_up.insert(duty.run, why);
                 }
@@ -157,21 +157,21 @@ impl<H: Host> Agent<H> {
                 is_awaited: true,
             };
             let (error, left_down) = match keeper.keep_up(&mut self.leases, carried).await {
-                DutyOutcome::Out { left_down, .. } => {
+                UndoOutcome::Out { left_down, .. } => {
                     self.leases.drop_run(&duty.run);
                     (None, left_down)
                 }
                 // Whoever asks has no journal of that run, and could never end it.
-                DutyOutcome::Withheld => {
+                UndoOutcome::Withheld => {
                     self.leases.drop_run(&duty.run);
                     let text = "it stays down, because its start may wipe its data; `kbo start` saves them first";
                     (None, Some(text.to_owned()))
                 }
-                DutyOutcome::BySomebodyElse => {
+                UndoOutcome::BySomebodyElse => {
                     self.leases.abandon(&duty.run);
                     continue;
                 }
-                DutyOutcome::Failed(why) => {
+                UndoOutcome::Failed(why) => {
                     self.leases.abandon(&duty.run);
                     self.given_up.insert(duty.run.clone(), why.clone());
                     (Some(why), None)

@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tokio::sync::Mutex;
 
-use super::duty::Duty;
 use super::host::Host;
+use super::pending_undo::PendingUndo;
 use super::undo::UndoLimits;
 use crate::ports::clock::Clock;
 
@@ -39,7 +39,7 @@ impl Holdouts {
     pub(super) async fn watch(
         &self,
         node: &dyn Host,
-        duty: &Duty,
+        duty: &PendingUndo,
         limits: &UndoLimits,
         clock: &dyn Clock,
     ) -> Infallible {

@@ -26,11 +26,9 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     }
 
     /// A request to stop has just arrived. The last voters get theirs at the same moment, so a node can time its signal from it.
-    #[doc(hidden)]
     fn expect_stop(&self) {}
 
     /// False only if the node can tell that no stop has been requested.
-    #[doc(hidden)]
     async fn may_be_stopping(&self) -> bool {
         true
     }
@@ -40,19 +38,16 @@ pub trait Host: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence {
     async fn controllers(&self) -> Vec<String>;
 
     /// The same, also for a controller.
-    #[doc(hidden)]
     async fn voters(&self) -> Vec<String> {
         self.controllers().await
     }
 
     /// Whether the lack of a network could make running controllers look stopped.
-    #[doc(hidden)]
     async fn may_be_cut_off_from(&self, _voters: &[String]) -> bool {
         false
     }
 
     /// The controllers that are known to be stopped, and that the lost client will not start.
-    #[doc(hidden)]
     async fn left_stopped(&self, _voters: &[String]) -> Vec<String> {
         vec![]
     }

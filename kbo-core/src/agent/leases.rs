@@ -3,15 +3,15 @@
 //! Renaming a lease decides who has the duty. An agent renames its own lease before it undoes, and another agent's to
 //! take it over; only one rename succeeds.
 //!
-//! A lease is a journal whose entries each hold the complete [`Duty`]. An entry is durable before the step that it
+//! A lease is a journal whose entries each hold the complete [`PendingUndo`]. An entry is durable before the step that it
 //! describes. The holder keeps the file locked, which tells a live holder from a dead one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::duty::Duty;
-use super::shelf::{LeaseName, Shelf, State};
+use super::lease_store::{LeaseName, LeaseStore, State};
+use super::pending_undo::PendingUndo;
 use crate::ids::RunId;
 use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
@@ -19,7 +19,7 @@ use crate::ports::node::{LeaseFacts, NodeError, Owner};
 
 /// The duties of this agent.
 pub struct Leases {
-    pub(super) shelf: Box<dyn Shelf>,
+    pub(super) shelf: Box<dyn LeaseStore>,
     clock: Arc<dyn Clock>,
     holder: String,
     owner: Option<Owner>,
@@ -29,7 +29,7 @@ pub struct Leases {
 }
 
 pub(super) struct Held {
-    pub(super) duty: Duty,
+    pub(super) duty: PendingUndo,
     /// Its file; `None` if the node has no place for it yet.
     slip: Option<LeaseName>,
 }
@@ -42,7 +42,7 @@ pub enum Taken {
     /// An agent is still undoing this run's work. Try again.
     Busy,
     /// A live run of somebody else holds the node.
-    ByAnother(Box<Duty>),
+    ByAnother(Box<PendingUndo>),
 }
 
 /// Which of two centres' runs gets the node.
@@ -69,7 +69,7 @@ const LOOK: Duration = Duration::from_millis(100);
 
 impl Leases {
     /// Creates an empty set. `holder` identifies this agent among all agents of the node, dead or alive.
-    pub fn new(shelf: Box<dyn Shelf>, holder: String, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(shelf: Box<dyn LeaseStore>, holder: String, clock: Arc<dyn Clock>) -> Self {
         Self {
             shelf,
             clock,
@@ -86,7 +86,7 @@ impl Leases {
     }
 
     /// The current duties, oldest run first.
-    pub fn duties(&self) -> Vec<Duty> {
+    pub fn duties(&self) -> Vec<PendingUndo> {
         self.held.values().map(|held| held.duty.clone()).collect()
     }
 
@@ -94,12 +94,17 @@ impl Leases {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub fn note(&mut self, run: &RunId, grace: Duration, change: impl FnOnce(&mut Duty)) -> Result<(), NodeError> {
+    pub fn note(
+        &mut self,
+        run: &RunId,
+        grace: Duration,
+        change: impl FnOnce(&mut PendingUndo),
+    ) -> Result<(), NodeError> {
         let mut duty = match self.held.get(run) {
             Some(held) => held.duty.clone(),
-            None => Duty {
+            None => PendingUndo {
                 owner: self.owner.clone(),
-                ..Duty::new(run.clone(), grace)
+                ..PendingUndo::new(run.clone(), grace)
             },
         };
         let before = duty.clone();
@@ -127,7 +132,7 @@ impl Leases {
     ///
     /// # Errors
     /// Fails if a file cannot be written.
-    pub fn note_all(&mut self, change: impl Fn(&mut Duty)) -> Result<(), NodeError> {
+    pub fn note_all(&mut self, change: impl Fn(&mut PendingUndo)) -> Result<(), NodeError> {
         for duty in self.duties() {
             self.note(&duty.run, duty.grace, &change)?;
         }
@@ -188,7 +193,7 @@ impl Leases {
 
     /// Decides between this run and a live run of another centre with a lease on the node. If both claim the node at
     /// the same moment, each sees the other's lease after writing its own. The one that started first wins.
-    fn precedence(&self, theirs: &Duty) -> Precedence {
+    fn precedence(&self, theirs: &PendingUndo) -> Precedence {
         if !theirs.claiming {
             return Precedence::Theirs;
         }
@@ -196,7 +201,7 @@ impl Leases {
         if ours().any(|duty| !duty.claiming) {
             return Precedence::Ours;
         }
-        let rank = |duty: &Duty| {
+        let rank = |duty: &PendingUndo| {
             let owner = duty.owner.clone()?;
             Some((owner.since, owner.store, owner.host, owner.pid))
         };
@@ -218,7 +223,7 @@ impl Leases {
     ///
     /// # Errors
     /// Fails if the folder cannot be read.
-    pub(super) fn dead(&self, claimant: &Claimant) -> Result<Vec<(LeaseName, Duty)>, NodeError> {
+    pub(super) fn dead(&self, claimant: &Claimant) -> Result<Vec<(LeaseName, PendingUndo)>, NodeError> {
         let others = self.others()?.into_iter();
         let dead = others.filter(|found| !claimant.runs.contains(&found.run) && !self.shelf.is_locked(found));
         let left = dead.filter_map(|found| Some((self.shelf.read(&found).ok()??, found)));

@@ -1,8 +1,8 @@
 //! The agent of a node. It serves a client, holds a lease for the client's run, and undoes the node's part if the
 //! client vanishes.
 //!
-//! Everything outside is behind ports: the node ([`Host`]), the storage of leases ([`Shelf`]) and the clock.
-//! `kbo-transport` serves the agent over a pair of byte streams on a real node. The simulation in `kbo-testing` runs
+//! Everything outside is behind ports: the node ([`Host`]), the storage of leases ([`LeaseStore`]) and the clock.
+//! `kbo-node` serves the agent over a pair of byte streams on a real node. The simulation in `kbo-testing` runs
 //! the same code on nodes in memory.
 //!
 //! The lease exists before there is anything to undo, and also in runs that never have
@@ -16,7 +16,7 @@
 //! anything else. Once its lease is gone, a run can only be undone on that node (`LeaseLost`). The undo takes over the remaining
 //! leases and is bound by them in the same way: if one expires again, the undo claims all nodes again and continues from the state
 //! in which they are. An idle connection that breaks is re-established within seconds, before the grace period is over
-//! (`agent/tender.rs` of kbo-transport).
+//! (`agent/keep_alive.rs` of kbo-transport).
 //!
 //! A node belongs to one central machine at a time: nothing is changed while a living agent holds it for another store (`Taken`).
 //! A lease names its container and log dir, so it is found whatever another kbo.toml calls the node.
@@ -29,22 +29,23 @@
 
 mod companion;
 mod dead;
-mod duty;
 mod holdouts;
 mod host;
+mod lease_store;
 mod leases;
 mod notes;
+mod pending_undo;
 mod power;
 mod session;
-mod shelf;
 mod standing;
 mod undo;
 
-pub use crate::ports::operations::Operation;
-pub use duty::Duty;
 pub use host::Host;
+pub use lease_store::{LeaseName, LeaseStore, State};
 pub use leases::{Claimant, Leases, Taken};
+pub use pending_undo::PendingUndo;
 pub use session::{Agent, AgentTimes};
-pub use shelf::{LeaseName, Shelf, State};
 pub use standing::Standing;
 pub use undo::UndoLimits;
+
+pub use crate::ports::operations::Operation;

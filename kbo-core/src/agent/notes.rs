@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use super::lease_store::{LeaseName, State};
 use super::leases::Leases;
-use super::shelf::{LeaseName, State};
 use crate::ids::RunId;
 use crate::ports::node::{NodeError, StartedAlone};
 

@@ -4,13 +4,13 @@
 //! An agent records a stop before it requests it. If the agent dies between the two, whoever takes over its lease waits for the whole
 //! stop timeout, for a stop that was never requested. Only a pod shows that, and cuts the wait short.
 
-use super::duty::Duty;
 use super::host::Host;
 use super::leases::STOP_MARGIN;
+use super::pending_undo::PendingUndo;
 use super::session::Agent;
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, StartOutcome, StopOutcome, StopRequest};
-use crate::whose::is_started_since;
+use crate::run::stopped_by::is_started_since;
 
 impl<H: Host> Agent<H> {
     /// [`NodeContainer::stop`](crate::ports::node::NodeContainer::stop).
@@ -34,7 +34,7 @@ impl<H: Host> Agent<H> {
             .duties()
             .iter()
             .any(|duty| duty.run == request.run && duty.start);
-        let noted = |duty: &mut Duty| {
+        let noted = |duty: &mut PendingUndo| {
             duty.start |= is_up && !planted::is(Planted::StopTakesNoLease);
             if is_up {
                 duty.left = Some(before);
@@ -110,7 +110,7 @@ impl<H: Host> Agent<H> {
     }
 
     /// For notes about a stop without which the run can go on, if the disk is full.
-    fn note_if_possible(&mut self, change: impl Fn(&mut Duty)) {
+    fn note_if_possible(&mut self, change: impl Fn(&mut PendingUndo)) {
         if let Err(error) = self.leases.note_all(change) {
             tracing::warn!(%error, "cannot record whether the container is being stopped");
         }

@@ -7,21 +7,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::duty::Duty;
 use super::holdouts::observable_voters;
 use super::host::Host;
 use super::leases::{Claimant, Leases, Taken};
+use super::pending_undo::PendingUndo;
 use super::standing::Standing;
 use super::undo::{self, UndoLimits};
 use crate::ids::RunId;
 use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
+use crate::ports::data::reuse::{CompareMode, ReuseReport, ReuseRequest};
 use crate::ports::node::{
     Claim, ClaimReport, CleanReport, CleanRequest, ContainerNow, ContainerReport, ContainerRequest, FactsRequest,
-    FenceReport, FenceRequest, FormatReport, FormatRequest, Held, NodeError, NodeErrorKind, NodeFacts, SnapshotReport,
-    SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest, TopicsAnswer, TopicsRequest,
+    FenceReport, FenceRequest, FormatReport, FormatRequest, Held, NodeError, NodeErrorKind, NodeFacts, Probe,
+    ProbeRequest, SnapshotReport, SnapshotRequest, StageReport, StageRequest, StartedAlone, SwapOutcome, SwapRequest,
+    TopicsAnswer, TopicsRequest,
 };
-use crate::ports::operations::{Extension, LeaseRule};
+use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::stream::ByteSource;
 
 /// Time limits of the agent.
@@ -158,20 +160,41 @@ impl<H: Host> Agent<H> {
         self.node.topics(request).await
     }
 
-    /// Performs an `extension` of the table of [`operations`](crate::ports::operations).
+    /// Compares the node's files with a backup. Unless that is only a look, it uses the run's work folder and takes the lease.
     ///
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
-    #[doc(hidden)]
-    pub async fn extension<E: Extension>(&mut self, request: &E) -> Result<E::Reply, NodeError> {
-        let has_own_data = |duty: &Duty| duty.swapped.is_empty() && !duty.fired;
-        match request.lease() {
-            LeaseRule::Read if self.leases.duties().iter().any(has_own_data) => {}
-            LeaseRule::Check | LeaseRule::Read => self.still_holds()?,
-            LeaseRule::Own(run) => self.own(Some(run)).await?,
-            LeaseRule::Take(run) => self.begin(run).await?,
+    pub async fn reuse(&mut self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        match request.scrutiny {
+            CompareMode::Estimate | CompareMode::Seal => self.still_holds()?,
+            _ => self.begin(&request.run).await?,
         }
-        request.perform(&self.node).await
+        self.node.reuse(request).await
+    }
+
+    /// Asks whether the companion is ready.
+    ///
+    /// # Errors
+    /// Fails if the lease is lost or the node reports an error.
+    pub async fn probe(&mut self, request: &ProbeRequest) -> Result<Probe, NodeError> {
+        self.still_holds()?;
+        self.node.probe(request).await
+    }
+
+    /// Inspects or changes what Kafka serves.
+    ///
+    /// # Errors
+    /// Fails if the lease is lost or the node reports an error.
+    pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        let has_own_data = |duty: &PendingUndo| duty.swapped.is_empty() && !duty.fired;
+        match request {
+            ServingRequest::Keep { run, .. } => self.own(Some(run)).await?,
+            ServingRequest::StageDisplaced { run, .. } => self.begin(run).await?,
+            // A start may have removed the lease together with the node's own data, and the run has to see that.
+            ServingRequest::Topics(_) if self.leases.duties().iter().any(has_own_data) => {}
+            _ => self.still_holds()?,
+        }
+        self.node.serving(request).await
     }
 
     /// The client has ended the session properly. There is nothing to undo.
@@ -219,7 +242,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    fn taken(&self, duty: &Duty) -> NodeError {
+    fn taken(&self, duty: &PendingUndo) -> NodeError {
         NodeError::taken(self.node.name(), &duty.run, duty.owner.as_ref())
     }
 
@@ -283,7 +306,7 @@ impl<H: Host> Agent<H> {
         &mut self,
         run: &RunId,
         grace: Duration,
-        change: impl FnOnce(&mut Duty),
+        change: impl FnOnce(&mut PendingUndo),
     ) -> Result<(), NodeError> {
         self.leases.note(run, grace, change)?;
         // A lease that exists only in this process cannot be found by the next agent, and would count as lost.
@@ -340,7 +363,7 @@ impl<H: Host> Agent<H> {
         if let Some(run) = claim.run.as_ref().filter(|_| !claim.undoing) {
             let grace = claim.grace.max(self.times.grace);
             self.shows(run, grace).await?;
-            let is_due = |duty: &Duty| duty.run == *run && duty.voters.is_empty() && !duty.is_grave();
+            let is_due = |duty: &PendingUndo| duty.run == *run && duty.voters.is_empty() && !duty.is_grave();
             if claim.running_voters > 0 && self.leases.duties().iter().any(is_due) {
                 let voters = observable_voters(&self.node, claim.running_voters).await;
                 // Without them, the node stays down if it has to undo the run alone.
@@ -485,7 +508,7 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
     pub async fn swap(&mut self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         self.own(Some(&request.run)).await?;
-        let noted = |duty: &mut Duty| {
+        let noted = |duty: &mut PendingUndo| {
             if !planted::is(Planted::SwapNotInLease) {
                 duty.swapped.extend(&request.datasets);
             }

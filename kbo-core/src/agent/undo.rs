@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::companion::Keeper;
-use super::duty::Duty;
 use super::holdouts::Holdouts;
 use super::host::Host;
 use super::leases::{Claimant, Leases};
+use super::pending_undo::PendingUndo;
 use crate::ids::RunId;
 use crate::inventory::Dataset;
-use crate::planted::{self, Mistake, Planted};
+use crate::planted::{self, Planted};
 use crate::ports::clock::Clock;
 use crate::ports::container::Precaution;
 use crate::ports::node::{
     CleanRequest, ContainerNow, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, SnapshotRequest, StartOutcome,
     StartedAlone, StopOutcome, StopRequest, SwapRequest,
 };
-use crate::whose::disturbance;
+use crate::run::stopped_by::disturbance;
 
 /// Time limits of an undo by the agent.
 #[derive(Debug, Clone)]
@@ -125,7 +125,7 @@ async fn is_kept_for(time: Duration, leases: &Leases, run: &RunId, limits: &Undo
 async fn undo_one(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &Duty,
+    duty: &PendingUndo,
     holdouts: &Holdouts,
     limits: &UndoLimits,
     clock: &dyn Clock,
@@ -150,7 +150,7 @@ async fn undo_one(
     }
     let carried = carry_out(node, leases, duty, Occasion::Alone(holdouts), limits, clock).await;
     match keeper.keep_up(leases, carried).await {
-        DutyOutcome::Out { left_down, started } => {
+        UndoOutcome::Out { left_down, started } => {
             match left_down {
                 None => tracing::warn!(%run, "the node is back in its previous state"),
                 Some(what) => tracing::warn!(%run, "the node's data are back in their previous state; {what}"),
@@ -159,8 +159,8 @@ async fn undo_one(
             leases.leave_note(run, started);
             false
         }
-        DutyOutcome::BySomebodyElse => true,
-        DutyOutcome::Withheld | DutyOutcome::Failed(_) => false,
+        UndoOutcome::BySomebodyElse => true,
+        UndoOutcome::Withheld | UndoOutcome::Failed(_) => false,
     }
 }
 
@@ -174,7 +174,7 @@ pub(super) enum Occasion<'a> {
 }
 
 /// Result of carrying out a duty.
-pub(super) enum DutyOutcome {
+pub(super) enum UndoOutcome {
     /// Done. The lease is still held.
     Out {
         /// What somebody else did to the container. For this reason it was not started.
@@ -195,11 +195,11 @@ pub(super) enum DutyOutcome {
 pub(super) async fn carry_out(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &Duty,
+    duty: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> DutyOutcome {
+) -> UndoOutcome {
     let has_to_settle = has_to_settle(node, duty);
     let mut duty = duty.clone();
     let run = &duty.run.clone();
@@ -212,10 +212,10 @@ pub(super) async fn carry_out(
     // Nodes that the run has swapped already would take a controller that comes up earlier for one on restored data.
     let is_watched = duty.start && duty.turn.with_controllers && node.role().is_controller();
     if is_watched && !has_to_settle && !is_kept_for(limits.settle, leases, run, limits, clock).await {
-        return DutyOutcome::BySomebodyElse;
+        return UndoOutcome::BySomebodyElse;
     }
     let started = start_again(node, leases, &duty, occasion, limits, clock).await;
-    if !matches!(started, DutyOutcome::Out { .. }) {
+    if !matches!(started, UndoOutcome::Out { .. }) {
         return started;
     }
     // A recovery takes a new lease after a restore has ended its own. Only the journal knows what is to become of the replaced data.
@@ -230,7 +230,7 @@ pub(super) async fn carry_out(
         false => CleanRequest::Run(run.clone()),
     };
     let cleaned = async {
-        if !planted::is(Mistake::WipedSnapshotDropped) {
+        if !planted::is(Planted::WipedSnapshotDropped) {
             node.rescue(run).await?;
         }
         node.clean(&request).await
@@ -246,16 +246,16 @@ pub(super) async fn carry_out(
 pub(super) async fn return_data(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &mut Duty,
+    duty: &mut PendingUndo,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> Result<(), DutyOutcome> {
+) -> Result<(), UndoOutcome> {
     if !duty.is_on_trial() || planted::is(Planted::NotSwappedBackAlone) {
         return Ok(());
     }
     let run = &duty.run.clone();
     if !leases.seize(run) {
-        return Err(DutyOutcome::BySomebodyElse);
+        return Err(UndoOutcome::BySomebodyElse);
     }
     // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
     if let Err(error) = leases.note(run, duty.grace, |duty| (duty.fired, duty.taken_back) = (true, true)) {
@@ -265,7 +265,7 @@ pub(super) async fn return_data(
     if let Err(why) = take_back(node, leases, duty, limits, clock).await {
         // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
         leases.yield_back(run);
-        return Err(DutyOutcome::Failed(why));
+        return Err(UndoOutcome::Failed(why));
     }
     let left = duty.left.clone();
     let noted = leases.note(run, duty.grace, |duty| {
@@ -278,19 +278,19 @@ pub(super) async fn return_data(
         tracing::warn!(%run, %error, "cannot record that the data are swapped back");
     }
     if !leases.yield_back(run) {
-        return Err(DutyOutcome::BySomebodyElse);
+        return Err(UndoOutcome::BySomebodyElse);
     }
     Ok(())
 }
 
 /// Whether Kafka is to start on its old data while other nodes may still have the restored ones.
-fn has_to_settle(node: &dyn Host, duty: &Duty) -> bool {
+fn has_to_settle(node: &dyn Host, duty: &PendingUndo) -> bool {
     let is_swapped_back = duty.is_on_trial() || duty.taken_back;
-    is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Mistake::StartBesideRestored)
+    is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Planted::StartBesideRestored)
 }
 
 /// Whether the controllers have to swap back before that start.
-pub(super) fn awaits_controllers(node: &dyn Host, duty: &Duty) -> bool {
+pub(super) fn awaits_controllers(node: &dyn Host, duty: &PendingUndo) -> bool {
     duty.turn.with_controllers && has_to_settle(node, duty)
 }
 
@@ -298,11 +298,11 @@ pub(super) fn awaits_controllers(node: &dyn Host, duty: &Duty) -> bool {
 #[expect(clippy::result_large_err, reason = "it is returned once in an undo")]
 async fn settle(
     leases: &Leases,
-    duty: &Duty,
+    duty: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> Result<(), DutyOutcome> {
+) -> Result<(), UndoOutcome> {
     let run = &duty.run;
     // Another agent may notice the loss a minute later. To wait much longer would keep the recovery of another centre out.
     let until = clock.monotonic() + duty.grace.max(limits.settle * 3);
@@ -318,49 +318,49 @@ async fn settle(
         if clock.monotonic() > until {
             let why = "a controller may still run on the restored data; run `kbo recover`";
             tracing::error!(%run, ?running, "the container stays down, because {why}");
-            return Err(DutyOutcome::Failed(why.to_owned()));
+            return Err(UndoOutcome::Failed(why.to_owned()));
         }
         pause = limits.poll;
     }
-    Err(DutyOutcome::BySomebodyElse)
+    Err(UndoOutcome::BySomebodyElse)
 }
 
 /// Starts the container if required, once its controllers are up.
 async fn start_again(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &Duty,
+    duty: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
-) -> DutyOutcome {
+) -> UndoOutcome {
     let run = &duty.run;
     if duty.start && !is_kept_for(duty.turn.delay, leases, run, limits, clock).await {
-        return DutyOutcome::BySomebodyElse;
+        return UndoOutcome::BySomebodyElse;
     }
     // This may take long, and somebody may take over in the meantime.
     let lacks_quorum = duty.start && !controllers(node, leases, duty, limits, clock).await;
     if !leases.seize(run) {
-        return DutyOutcome::BySomebodyElse;
+        return UndoOutcome::BySomebodyElse;
     }
     let mut dead = leases.dead(&Claimant::default()).unwrap_or_default().into_iter();
     if duty.start && dead.any(|(_, other)| other.run != *run && other.taken_back && other.has_data_to_return()) {
         leases.yield_back(run);
         let why = "the node stays down, because it still has the data of an unfinished restore";
-        return DutyOutcome::Failed(why.to_owned());
+        return UndoOutcome::Failed(why.to_owned());
     }
     let (mut left_down, mut started) = (None, None);
     if duty.start && !is_safe_to_start(node, duty, limits, clock).await {
         tracing::error!(%run, "the container stays down, because its start may wipe its data");
         leases.yield_back(run);
-        return DutyOutcome::Withheld;
+        return UndoOutcome::Withheld;
     }
     // The controllers may have failed to swap back. Without a client, a restart policy may still bring the broker up after them.
     let is_told = matches!(occasion, Occasion::Claim) && awaits_controllers(node, duty);
     if lacks_quorum && is_told && !node.state().await.is_ok_and(|state| state.is_up()) {
         leases.yield_back(run);
         let why = "too few controllers answer, so the broker stays down; mend them, then run `kbo recover` again";
-        return DutyOutcome::Failed(why.to_owned());
+        return UndoOutcome::Failed(why.to_owned());
     }
     if duty.start {
         let tried = AtomicBool::new(false);
@@ -381,7 +381,7 @@ async fn start_again(
             Ok(Started::Unknown) => {}
             Err(why) => {
                 leases.yield_back(run);
-                return DutyOutcome::Failed(why);
+                return UndoOutcome::Failed(why);
             }
         }
     }
@@ -396,15 +396,15 @@ async fn start_again(
         }
         leases.yield_back(run);
     }
-    DutyOutcome::Out { left_down, started }
+    UndoOutcome::Out { left_down, started }
 }
 
 /// Takes the precaution that the run has asked for, as far as a node can.
-async fn is_safe_to_start(node: &dyn Host, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+async fn is_safe_to_start(node: &dyn Host, duty: &PendingUndo, limits: &UndoLimits, clock: &dyn Clock) -> bool {
     let Some(precaution) = duty.turn.precaution.filter(|_| !duty.agreed) else {
         return true;
     };
-    if planted::is(Mistake::StartUnguarded) {
+    if planted::is(Planted::StartUnguarded) {
         return true;
     }
     let request = SnapshotRequest {
@@ -441,7 +441,7 @@ enum Started {
 /// once a start was attempted: a container that is down after that has failed to start.
 async fn start_unless_stopped_by_another(
     node: &dyn Host,
-    duty: &Duty,
+    duty: &PendingUndo,
     tried: &AtomicBool,
 ) -> Result<Started, NodeError> {
     let now = node.look().await?;
@@ -472,7 +472,7 @@ async fn start_unless_stopped_by_another(
 async fn take_back(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &mut Duty,
+    duty: &mut PendingUndo,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), String> {
@@ -496,7 +496,7 @@ async fn take_back(
 }
 
 /// `has_stopped` stays set if a later step fails and this is repeated.
-async fn swap_back(node: &dyn Host, duty: &Duty, has_stopped: &AtomicBool) -> Result<(), NodeError> {
+async fn swap_back(node: &dyn Host, duty: &PendingUndo, has_stopped: &AtomicBool) -> Result<(), NodeError> {
     let request = StopRequest {
         run: duty.run.clone(),
         timeout: DISCARDED,
@@ -547,7 +547,13 @@ where
 
 /// Waits until a majority of the controllers accepts connections, as a quorum requires. Returns false if it does not come,
 /// or if somebody else has taken over the duty.
-async fn controllers(node: &dyn Host, leases: &Leases, duty: &Duty, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+async fn controllers(
+    node: &dyn Host,
+    leases: &Leases,
+    duty: &PendingUndo,
+    limits: &UndoLimits,
+    clock: &dyn Clock,
+) -> bool {
     let until = clock.monotonic() + limits.controllers;
     let mut waited = false;
     loop {

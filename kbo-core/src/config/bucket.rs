@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::ConfigError;
 use super::raw::RawS3;
 use super::validate::{expand, value};
-use crate::floor::FreeFloor;
+use crate::run::floor::FreeFloor;
 
 /// What the address of a bucket begins with.
 pub const SCHEME: &str = "s3://";

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::raw::{OneOrMany, Raw, RawCompanion, TransportKind};
 use super::runner::unit;
+use super::ssh_config::SshConfig;
 use super::validate::{Route, absolute, access, disjoint, id, route, seconds, value};
 use super::{Access, Config, ConfigError};
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Readiness};
-use crate::ssh_config::SshConfig;
 
 impl Config {
     /// Adds the companion of a table at the end of the start order.

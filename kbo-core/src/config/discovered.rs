@@ -9,7 +9,6 @@ use crate::inventory::{Cluster, Companion};
 /// Such a configuration has the directories of every companion whose data a run has ever asked for, so that any command can undo that
 /// run or restore its backup. A new run gets all but those that the user has dropped since.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Discovered {
     /// The folder in which kbo remembers the cluster.
     pub folder: PathBuf,

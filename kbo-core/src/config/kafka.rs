@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::ConfigError;
 use super::raw::Raw;
+use super::sasl::{Mechanism, UnknownMechanism};
 use super::validate::{expand, missing, value};
-use crate::sasl::{Mechanism, UnknownMechanism};
 
 /// How to connect to listeners that require TLS or a login.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

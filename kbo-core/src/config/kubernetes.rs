@@ -11,7 +11,6 @@ use super::validate::{missing, value};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RawKubernetes {
     /// Namespace of the nodes that have `pod`. Required for those.
     pub namespace: Option<String>,
@@ -33,7 +32,6 @@ impl RawKubernetes {
 
 /// A namespace of Kubernetes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Namespace {
     /// `kubernetes.namespace`
     pub name: String,
@@ -63,9 +61,8 @@ impl Namespace {
     }
 }
 
-/// How kbo reaches a node that is a pod. [`Access`](super::Access) has the ways to all others.
+/// How kbo reaches a node that is a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PodAccess {
     /// The same for all nodes.
     pub namespace: Namespace,

@@ -14,13 +14,23 @@ pub mod raw;
 pub mod repository;
 pub mod retention;
 mod runner;
+pub(crate) mod sasl;
 pub mod second;
 mod ssh;
+pub mod ssh_config;
 mod validate;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+pub use discovered::Discovered;
+pub use kafka::{Kafka, Login};
+pub use kubernetes::{Namespace, PodAccess, RawKubernetes};
+pub use sasl::{Mechanism, UnknownMechanism};
+pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};
+pub use validate::clear_tcp;
+
+use crate::backups::retention::Policies;
 use crate::config::certs::Certs;
 use crate::config::hooks::Hooks;
 use crate::config::repository::Repository;
@@ -28,15 +38,7 @@ use crate::config::second::Second;
 use crate::container::Definition;
 use crate::ids::{ClusterId, ClusterName, NodeName};
 use crate::inventory::{Cluster, InvalidCluster};
-use crate::retention::Policies;
-use crate::settings::Settings;
-
-pub use crate::sasl::{Mechanism, UnknownMechanism};
-pub use discovered::Discovered;
-pub use kafka::{Kafka, Login};
-pub use kubernetes::{Namespace, PodAccess, RawKubernetes};
-pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};
-pub use validate::clear_tcp;
+use crate::run::settings::Settings;
 
 /// A valid configuration.
 #[derive(Debug, Clone)]
@@ -47,10 +49,8 @@ pub struct Config {
     pub cluster_id: Option<ClusterId>,
     /// The nodes and their companions, in start order.
     pub cluster: Cluster,
-    /// How to reach each node and each companion, unless it is a pod.
+    /// How to reach each node and each companion.
     pub access: BTreeMap<NodeName, Access>,
-    /// How to reach each node that is a pod.
-    pub pods: BTreeMap<NodeName, PodAccess>,
     /// Files of `~/.ssh/config` that were read.
     pub ssh_config_files: Vec<PathBuf>,
     /// Container definitions for `kbo run`, for nodes with a known image.
@@ -123,8 +123,20 @@ pub enum Access {
         /// Image of the helper; `None` for the image of the node's container.
         helper_image: Option<String>,
     },
+    /// Through an agent in a Job beside the node's pod.
+    Pod(PodAccess),
     /// Through an agent on this machine.
     Local,
+}
+
+impl Config {
+    /// The nodes that are pods.
+    pub fn pods(&self) -> impl Iterator<Item = (&NodeName, &PodAccess)> {
+        self.access.iter().filter_map(|(name, access)| match access {
+            Access::Pod(pod) => Some((name, pod)),
+            _ => None,
+        })
+    }
 }
 
 /// An invalid configuration.

@@ -269,7 +269,6 @@ pub struct RawBackup {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RawRestore {
     /// Restore a configuration directory only if it is empty, or with `--replace-config` or `--only config`. It may hold
     /// renewed keys, or files of a checkout. Default true.
@@ -471,7 +470,6 @@ pub struct RawNode {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RawCompanion {
     /// Name of the companion, which no node may have. Required.
     pub name: String,

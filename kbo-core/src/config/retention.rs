@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 use super::validate::value;
-use crate::retention::{ByMode, Policies, Policy};
+use crate::backups::retention::{ByMode, Policies, Policy};
 
 /// `[retention]`
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

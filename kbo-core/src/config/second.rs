@@ -9,7 +9,7 @@ use super::repository::{Password, Repository, repository};
 use super::retention::{RawRetention, policies};
 use super::validate::{missing, value};
 use super::{Config, ConfigError};
-use crate::retention::Policies;
+use crate::backups::retention::Policies;
 
 /// `[second]`
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

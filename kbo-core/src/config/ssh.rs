@@ -5,13 +5,12 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ssh_config::{HostText, SshConfig};
+use super::ssh_config::{HostText, SshConfig};
 
 /// The program that speaks SSH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum SshClient {
     /// kbo itself.
     #[default]
@@ -22,7 +21,6 @@ pub enum SshClient {
 
 /// What the system's `ssh` is told of a machine. It takes all that is not set here from its configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OpenSsh {
     /// Host name, address, or alias.
     pub name: String,
@@ -306,7 +304,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::ssh_config::Local;
+    use crate::config::ssh_config::Local;
 
     const CONFIG: &str = "Host broker1\nHostName 10.0.0.5\nPort 2222\nUser ops\nIdentityFile /k\nProxyJump bastion\n\
                           Host bastion\nHostName 192.0.2.1\nUser jumper\nIdentityFile /j\nProxyJump first:24\n\

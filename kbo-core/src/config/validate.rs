@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use super::container::{Paths, RawContainer, RawNodeContainer, definition};
 use super::raw::{ConfigDirs, OneOrMany, Raw, RawNode, TransportKind};
+use super::ssh_config::SshConfig;
 use super::{Access, Config, ConfigError, Storage, WantedSsh};
 use crate::container::Definition;
-use crate::floor::NoFloor;
 use crate::ids::{ClusterId, ClusterName, InvalidId, NodeName};
 use crate::inventory::{Cluster, Node, Role, Runner};
 use crate::plan::Overlap;
-use crate::settings::Settings;
-use crate::ssh_config::SshConfig;
+use crate::run::floor::NoFloor;
+use crate::run::settings::Settings;
 
 impl Config {
     /// Validates a configuration. `home` replaces a leading `~`.
@@ -49,12 +49,12 @@ impl Config {
             overlap: overlap(raw, &nodes)?,
             ..settings(raw)?
         };
-        let (mut access, mut pods) = (BTreeMap::new(), BTreeMap::new());
+        let mut access = BTreeMap::new();
         let mut containers = BTreeMap::new();
         let mut environment_files = BTreeMap::new();
         for (node, checked) in raw.node.iter().zip(&nodes) {
             if checked.runner == Runner::Pod {
-                pods.insert(checked.name.clone(), super::kubernetes::access(raw, node)?);
+                access.insert(checked.name.clone(), Access::Pod(super::kubernetes::access(raw, node)?));
                 continue;
             }
             let file = levels(raw, node)
@@ -84,7 +84,6 @@ impl Config {
             cluster: Cluster::new(nodes, raw.order.startup.as_deref())?
                 .keeping_config(raw.restore.keep_config != Some(false)),
             access,
-            pods,
             ssh_config_files: ssh_config.files().to_vec(),
             storage: Storage {
                 cold: expand(cold, home),

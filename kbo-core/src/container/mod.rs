@@ -14,18 +14,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
 pub use captured::{Captured, captured};
 pub use difference::{Difference, differences};
 pub(crate) use difference::{pairs, wanted_variable, words};
 pub use existing::compose_up;
 pub(crate) use existing::{command_names, variable};
 pub use pod::{IdSource, PodRecord};
-#[doc(hidden)]
 pub use ports::{PublishedPort, published_ports};
 pub use redact::redact;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 pub use service::{ServiceRecord, unit_words};
 pub use volumes::anonymous_volume;
 

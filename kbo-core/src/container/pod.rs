@@ -13,7 +13,6 @@ const PUBLIC: &str = "advertised authorizer broker compression controller group 
 /// A pod as a backup records it.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-#[non_exhaustive]
 pub struct PodRecord {
     /// Its namespace.
     pub namespace: String,
@@ -38,7 +37,6 @@ pub struct PodRecord {
 /// The place of a cluster id in Kubernetes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-#[non_exhaustive]
 pub struct IdSource {
     /// `Secret`, `ConfigMap` or `StatefulSet`.
     pub kind: String,
@@ -65,7 +63,6 @@ impl PodRecord {
     }
 
     /// Adds settings and the source of the cluster id to the definition of a pod.
-    #[doc(hidden)]
     pub fn complete<'a>(
         definition: &mut Value,
         settings: impl Iterator<Item = (&'a str, &'a str)>,

@@ -14,7 +14,6 @@ do command -v "$tool" >/dev/null && exec "$tool" "$@"; done; echo "this image ha
 
 /// A service as a backup records it.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ServiceRecord {
     /// Name of the unit.
     pub unit: String,
@@ -38,7 +37,6 @@ pub struct ServiceRecord {
 
 impl ServiceRecord {
     /// The script of a container that kbo makes of a service.
-    #[doc(hidden)]
     pub const START: &str = START;
 
     /// The record without secrets, for [`ContainerFacts::definition`](crate::ports::node::ContainerFacts::definition).

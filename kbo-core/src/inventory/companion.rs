@@ -9,7 +9,6 @@ use crate::ids::NodeName;
 
 /// A container beside Kafka, such as Connect, an application or its database. kbo knows nothing of its files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Companion {
     /// Unique among nodes and companions.
     pub name: NodeName,
@@ -56,7 +55,6 @@ impl Companion {
 /// How a companion shows that it is ready.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Readiness {
     /// Its health check passes. Without one, it runs and stays running.
     #[default]
@@ -69,7 +67,6 @@ pub enum Readiness {
 
 /// A node or a companion, for code that treats both alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Member<'a> {
     /// A node of Kafka.
     Node(&'a Node),

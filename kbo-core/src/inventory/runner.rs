@@ -13,7 +13,6 @@ pub(crate) const FOR_A_USER: &str = " (with --user for a user's unit)";
 /// What runs a node's Kafka.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Runner {
     /// A container of an engine.
     #[default]

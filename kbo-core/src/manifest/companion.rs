@@ -8,7 +8,6 @@ use crate::inventory::Dataset;
 
 /// A companion with data at the time of the backup. Its environment is not recorded: kbo cannot tell the secrets in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CompanionRecord {
     /// Its name in kbo.toml.
     pub name: NodeName,

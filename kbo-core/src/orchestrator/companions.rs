@@ -5,11 +5,11 @@ use futures_util::future::join_all;
 use super::run::{Halt, Run, wrong};
 use crate::ids::NodeName;
 use crate::inventory::Companion;
-use crate::job::has_completed;
-use crate::machine::Operation;
 use crate::plan::Step;
 use crate::ports::node::{Cause, ContainerNow, ContainerState};
-use crate::whose::{is_started_since, last_known_member};
+use crate::run::job::has_completed;
+use crate::run::machine::Operation;
+use crate::run::stopped_by::{is_started_since, last_known};
 
 impl Run<'_> {
     /// Performs the planned start of a companion. Unless it runs on restored data, its failure is reported and the run goes on.
@@ -77,7 +77,7 @@ impl Run<'_> {
 
     /// Whether the process that this run has started is gone, even if a restart policy has started another.
     fn has_ended(&self, companion: &Companion, now: &ContainerNow) -> bool {
-        let started = last_known_member(&self.entries().all(), companion.into());
+        let started = last_known(&self.entries().all(), companion.into());
         now.state != ContainerState::Running || started.is_some_and(|started| is_started_since(&started, now))
     }
 

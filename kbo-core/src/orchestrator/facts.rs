@@ -10,11 +10,10 @@ use jiff::Timestamp;
 use super::Orchestrator;
 use super::readiness::is_near;
 use super::restore::ServingFacts;
-use crate::belonging::Identity;
+use crate::backups::belonging::Identity;
+use crate::backups::lineage::Lineage;
 use crate::ids::{BackupId, ClusterId, NodeName, RunId};
 use crate::inventory::{Dataset, Node, Role};
-use crate::lineage::Lineage;
-use crate::machine::Phase;
 use crate::manifest::Manifest;
 use crate::plan::{Plan, Prior};
 use crate::ports::changes::Changes;
@@ -26,11 +25,11 @@ use crate::ports::node::{
 };
 use crate::ports::store::{Listed, StoreError};
 use crate::preflight::{Degraded, Finding, FindingKind, Input, Purpose, Stack, broken_partitions, judge};
-use crate::report::chain;
+use crate::run::machine::Phase;
+use crate::run::report::chain;
 
 /// State of the cluster.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Facts {
     /// Facts of each node, or the error that prevented them.
     pub nodes: BTreeMap<NodeName, Result<NodeFacts, NodeError>>,

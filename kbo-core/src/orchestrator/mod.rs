@@ -45,22 +45,6 @@ mod window;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cancel::Cancel;
-use crate::ids::{ClusterId, ClusterName, NodeName};
-use crate::inventory::{Cluster, Dataset};
-use crate::manifest::Manifest;
-use crate::plan::{Plan, Previous};
-use crate::ports::clock::Clock;
-use crate::ports::control::Control;
-use crate::ports::monitor::Monitor;
-use crate::ports::node::{NodeTransport, Owner};
-use crate::ports::store::BackupStore;
-use crate::preflight::Finding;
-
-pub use crate::retention::condition;
-pub use crate::rotation::{Rotation, RotationRequest};
-pub use crate::settings::Settings;
-#[doc(hidden)]
 pub use backup::fence::REST;
 pub use containers::CreateRequest;
 pub use containers::format::{Formatting, Quorum};
@@ -72,6 +56,21 @@ pub use rotation::verification::note;
 pub use undo::bad_journals::RefusedJournal;
 pub use undo::dead_runs::LeftOnNode;
 pub use undo::recovery::Recovered;
+
+pub use crate::backups::retention::condition;
+pub use crate::backups::rotation::{Rotation, RotationRequest};
+use crate::ids::{ClusterId, ClusterName, NodeName};
+use crate::inventory::{Cluster, Dataset};
+use crate::manifest::Manifest;
+use crate::plan::{Plan, Previous};
+use crate::ports::clock::Clock;
+use crate::ports::control::Control;
+use crate::ports::monitor::Monitor;
+use crate::ports::node::{NodeTransport, Owner};
+use crate::ports::store::BackupStore;
+use crate::preflight::Finding;
+use crate::run::cancel::Cancel;
+pub use crate::run::settings::Settings;
 
 /// A cluster with its store, and everything needed to work on them.
 #[derive(Clone)]
@@ -104,7 +103,6 @@ pub struct Orchestrator {
 
 /// A run that has been checked and planned, and can be executed. All that it decides is in the plan.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Prepared {
     /// The phases and steps.
     pub plan: Plan,
@@ -134,4 +132,6 @@ pub struct RestoreRequest {
     pub previous: Previous,
     /// Whether the data of companions stay as they are. They are still stopped and started.
     pub kafka_only: bool,
+    /// Whether to override `restore.keep_config`, as a restore of the configuration alone does.
+    pub replaces_config: bool,
 }

@@ -8,13 +8,13 @@ use super::facts::{Journals, Look};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Member, Node, Role};
-use crate::machine::Operation;
 use crate::plan::{Leftovers, Overlap, Plan, Prior, Step};
 use crate::ports::node::ContainerState;
 use crate::preflight::{
     Finding, Purpose, Topics, doubted_in, harmed_by, in_tmpfs_volumes, refuses, supervised_by_another,
 };
-use crate::replaced::Kept;
+use crate::restore::replaced::Kept;
+use crate::run::machine::Operation;
 use crate::text::some_of;
 
 impl Orchestrator {

@@ -7,15 +7,15 @@ use sha2::Digest;
 
 use super::restore::Restore;
 use super::{Facts, Orchestrator};
-use crate::belonging::Identity;
+use crate::backups::belonging::Identity;
+use crate::backups::lineage::{Acceptance, History, Lineage, since};
 use crate::ids::{ClusterId, NodeName};
 use crate::inventory::Dataset;
-use crate::lineage::{Acceptance, History, Lineage, since};
 use crate::manifest::{FileKind, FileRecord, Manifest, Sha256};
 use crate::ports::node::NodeFacts;
 use crate::ports::store::{Listed, StoreError};
 use crate::preflight::{Finding, FindingKind};
-use crate::report::chain;
+use crate::run::report::chain;
 use crate::text::quoted;
 
 /// So many backups without a lineage are compared by their lists of files, newest first.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 
 use super::Orchestrator;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Member, Node};
 use crate::plan::Prior;
 use crate::ports::node::{
     FactsRequest, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, NodeFacts, NodeTransport,
 };
+use crate::run::cancel::Urgency;
 
 /// First pause before a node is asked again. It grows up to [`LONGEST_PAUSE`].
 pub(super) const FIRST_PAUSE: Duration = Duration::from_secs(1);

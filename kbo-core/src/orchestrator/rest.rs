@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use super::backup::fence::REST;
 use super::{Orchestrator, Prepared};
-use crate::cancel::Urgency;
 use crate::ids::{BackupId, RunId};
-use crate::machine::Operation;
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::store::Listed;
+use crate::run::cancel::Urgency;
+use crate::run::machine::Operation;
 
 impl Orchestrator {
     /// How long the cluster still has to rest after the freeze of one of these backups.

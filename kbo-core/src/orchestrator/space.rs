@@ -16,11 +16,11 @@ use futures_util::future::{pending, select_all};
 use super::run::{Halt, Run};
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::machine::{Operation, Phase};
 use crate::plan::Step;
 use crate::ports::node::{DirFacts, DirSpace, FactsRequest, NodeError, NodeErrorKind};
 use crate::ports::store::Space;
-use crate::report::chain;
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::chain;
 use crate::text::human;
 
 /// Longest interval between checks of a node's disks, in seconds.

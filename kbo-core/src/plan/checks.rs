@@ -3,7 +3,7 @@
 //! A check is not journalled, and has no undo. Where one has to change a node, it takes a step.
 
 use super::{Plan, Step};
-use crate::machine::{Operation, Phase};
+use crate::run::machine::{Operation, Phase};
 
 /// A check before or after the steps of a phase. One that fails ends the run like a failed step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use super::work::{Replaced, Work};
 use super::{Plan, Prior, Step, Streams};
 use crate::ids::NodeName;
 use crate::inventory::Companion;
-use crate::machine::{Operation, Phase};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::node::Turn;
+use crate::run::machine::{Operation, Phase};
 
 /// How long Kafka usually needs to come back by the agents of its nodes.
 const KAFKA_STARTS: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ impl Work<'_> {
         names
             .filter(|name| self.stopped.contains(*name))
             .filter(|name| {
-                !planted::is(Mistake::CompanionsRunOn) || self.swapped.is_empty() || self.swapped.contains_key(*name)
+                !planted::is(Planted::CompanionsRunOn) || self.swapped.is_empty() || self.swapped.contains_key(*name)
             })
             .map(Step::stop)
             .collect()

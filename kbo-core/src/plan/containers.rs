@@ -4,8 +4,8 @@ use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, needs_start, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Node};
-use crate::machine::Operation;
 use crate::ports::node::ContainerState;
+use crate::run::machine::Operation;
 
 /// How a run creates a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::{Plan, Prior, Step, was_up};
 use crate::ids::NodeName;
 use crate::inventory::{Cluster, Node, Role};
-use crate::machine::{Operation, Phase};
 use crate::planted::{self, Planted};
+use crate::run::machine::{Operation, Phase};
 use crate::text::some_of;
 
 /// Limits for stopping and starting several nodes at the same time.

@@ -4,8 +4,8 @@ use super::Plan;
 use super::work::{self, Work};
 use crate::ids::{BackupId, RunId};
 use crate::inventory::Cluster;
-use crate::machine::Operation;
 use crate::manifest::BackupKind;
+use crate::run::machine::Operation;
 
 impl Plan {
     /// Plans an instant backup of a `kind` that includes data.

@@ -25,35 +25,34 @@ mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::{SignedDuration, Timestamp};
-use serde::{Deserialize, Serialize};
-
-use crate::ids::{BackupId, NodeName, RunId};
-use crate::inventory::{Cluster, Companion, Dataset, Member};
-use crate::machine::{Operation, Phase};
-use crate::manifest::BackupKind;
-use crate::ports::node::{ContainerState, NodeFacts};
-use crate::replaced::Kept;
-use crate::rotation::PlannedRotation;
-use crate::served::Baseline;
-use safeguard::Safeguard;
-use work::Work;
-
-pub use crate::machine::Mode;
 pub(crate) use checks::Check;
 pub use containers::Creation;
 pub use groups::{Groups, Overlap};
+use jiff::{SignedDuration, Timestamp};
 pub use leftovers::Leftovers;
 pub use made::{PlannedContainer, PlannedFormat};
 pub use restore::Previous;
 pub use reversal::{Failing, Undo};
 pub(crate) use runbook::{Manner, Section};
+use safeguard::Safeguard;
 pub(crate) use safeguard::Saving;
+use serde::{Deserialize, Serialize};
 pub use serving::PlannedServing;
 pub use step::Step;
 pub(crate) use topics::{Choice, GroupKind, Offsets, offset_of, positions, set_offset};
 pub use topics::{FormerTopic, PlannedTopic, PlannedTopics, TopicTask};
+use work::Work;
 pub(crate) use work::starts;
+
+use crate::backups::rotation::PlannedRotation;
+use crate::ids::{BackupId, NodeName, RunId};
+use crate::inventory::{Cluster, Companion, Dataset, Member};
+use crate::manifest::BackupKind;
+use crate::ports::node::{ContainerState, NodeFacts};
+use crate::restore::replaced::Kept;
+use crate::restore::served::Baseline;
+pub use crate::run::machine::Mode;
+use crate::run::machine::{Operation, Phase};
 
 /// One phase with its steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +81,6 @@ impl PlannedPhase {
 
 /// The plan of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Plan {
     /// Names the run's journal, leases and work folders.
     pub run: RunId,
@@ -345,7 +343,6 @@ impl Plan {
     }
 
     /// Whether a backup is made before the run, which may have to freeze the nodes.
-    #[doc(hidden)]
     pub fn saves_ahead(&self) -> bool {
         self.safeguard.saving == Some(Saving::Ahead)
     }

@@ -6,9 +6,9 @@ use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, Streams, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Member, Node};
-use crate::machine::Operation;
 use crate::manifest::Manifest;
 use crate::ports::node::ContainerState;
+use crate::run::machine::Operation;
 
 /// What happens to the data that a restore replaces.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -23,20 +23,8 @@ pub enum Previous {
 }
 
 impl Plan {
-    /// Plans a restore of `datasets` from a backup.
-    pub fn restore(
-        run: RunId,
-        manifest: &Manifest,
-        datasets: &[Dataset],
-        previous: Previous,
-        cluster: &Cluster,
-        prior: &Prior,
-    ) -> Self {
-        Self::restore_with(run, manifest, datasets, previous, cluster, prior, Streams::new())
-    }
-
-    /// The same, which also sets the state of Streams applications aside.
-    pub(crate) fn restore_with(
+    /// Plans a restore of `datasets` from a backup, which also sets the state of Streams applications aside.
+    pub(crate) fn restore(
         run: RunId,
         manifest: &Manifest,
         datasets: &[Dataset],

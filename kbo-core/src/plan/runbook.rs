@@ -6,7 +6,7 @@ use super::checks::Check::{self, *};
 use super::work::Work;
 use super::{Plan, PlannedPhase, Step};
 use crate::ids::RunId;
-use crate::machine::{Operation, Phase};
+use crate::run::machine::{Operation, Phase};
 
 /// If the plan's safeguard asks for it, the archives and the commit come before the start.
 const COLD_BACKUP: &[Section] = &[

@@ -11,9 +11,9 @@ use super::shown::listed;
 use super::{Plan, Step};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Dataset;
-use crate::machine::{Operation, Phase};
 use crate::ports::container::Precaution;
 use crate::ports::node::NodeFacts;
+use crate::run::machine::{Operation, Phase};
 
 /// The phases of a cold backup that is complete before any node starts.
 const SAVED_FIRST: [Phase; 9] = [
@@ -175,7 +175,6 @@ impl Plan {
     }
 
     /// For the start of data that are only a copy of a backup.
-    #[doc(hidden)]
     pub fn waive_safeguard(&mut self) {
         self.safeguard = Safeguard::default();
     }

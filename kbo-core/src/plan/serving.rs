@@ -4,14 +4,13 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, Step, TopicTask};
-use crate::hold::Hold;
-use crate::machine::Phase;
+use crate::restore::hold::Hold;
+use crate::run::machine::Phase;
 use crate::text::some_of;
 
 /// What a run does so that Kafka serves restored data. The run extends holds by the time that it takes to get there, and judges by the
 /// restored settings: it may hold further topics, and its report has them all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PlannedServing {
     /// The time of the restored data.
     pub taken: Timestamp,

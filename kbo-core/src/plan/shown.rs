@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::{Check, Plan, PlannedPhase, Previous, Section, Step, TopicTask};
 use crate::ids::NodeName;
-use crate::machine::Operation;
+use crate::run::machine::Operation;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

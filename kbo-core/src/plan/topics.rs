@@ -11,19 +11,18 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+pub(crate) use choose::Choice;
+pub(crate) use offsets::{GroupKind, Offsets, offset_of, positions, set_offset};
 use serde::{Deserialize, Serialize};
 
 use super::work::{self, Replaced, Work};
 use super::{Plan, Prior, Step, was_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset};
-use crate::machine::Operation;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
+use crate::run::machine::Operation;
 use crate::text::{counted_with_commas, human};
 use crate::topics::Committed;
-
-pub(crate) use choose::Choice;
-pub(crate) use offsets::{GroupKind, Offsets, offset_of, positions, set_offset};
 
 /// What a restore does to single topics, and what its undo needs to know of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

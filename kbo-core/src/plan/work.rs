@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{PlannedTopics, Step, Streams, TopicTask};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Member, Node};
-use crate::machine::Operation;
 use crate::planted::{self, Planted};
+use crate::run::machine::Operation;
 
 /// What a run has to do, node by node. The order is the cluster's.
 pub(super) struct Work<'a> {

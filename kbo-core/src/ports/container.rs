@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::{Body, Difference};
 use crate::ids::RunId;
 use crate::ports::facts::{ContainerNow, ContainerState};
-use crate::ports::node::{Named, NodeError, NodeErrorKind};
+use crate::ports::node::{Named, NodeError};
 
 /// The container that a node's Kafka, or a companion, runs in; or the service that takes its place.
 ///
@@ -42,15 +42,11 @@ pub trait NodeContainer: Named {
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError>;
 
     /// Tests once whether a companion is ready, by its [`Readiness`](crate::inventory::Readiness). Not being ready is no error.
-    async fn probe(&self, _request: &ProbeRequest) -> Result<Probe, NodeError> {
-        let text = "its transport cannot tell whether a companion is ready";
-        Err(NodeError::new(NodeErrorKind::State, text))
-    }
+    async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError>;
 }
 
 /// Asks whether a companion is ready. Its host knows how to find out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProbeRequest {
     /// Asks for [`Probe::HasWorked`] instead. A host that cannot tell gives any other answer.
     #[serde(default)]
@@ -60,7 +56,6 @@ pub struct ProbeRequest {
 /// The answer to a [`ProbeRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Probe {
     /// Its health check or command has passed, or its port is open.
     Ready,
@@ -101,7 +96,6 @@ pub struct Lease {
 
 /// When an agent starts its container alone. That of a companion keeps the order of the stack, of which it sees nothing else.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Turn {
     /// How long it waits after the grace period, so that Kafka and the companions before it come first.
     pub delay: Duration,

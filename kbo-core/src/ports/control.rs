@@ -4,12 +4,12 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::hold::Restores;
+use crate::backups::last_run::{LastRuns, RunKind, RunRecord};
+use crate::backups::lineage::Acceptance;
 use crate::ids::{ClusterId, ClusterName, RunId};
-use crate::last_run::{LastRuns, RunKind, RunRecord};
-use crate::lineage::Acceptance;
 use crate::ports::journal::Journal;
 use crate::ports::store::StoreError;
+use crate::restore::hold::Restores;
 
 /// The control directory of a centre, the machine that runs kbo.
 ///
@@ -64,31 +64,19 @@ pub trait Control: Send + Sync {
     async fn adopt(&self, cluster: &ClusterName, id: &ClusterId) -> Result<(), StoreError>;
 
     /// The holds that restores have made, and the restore that is unproven.
-    async fn restores(&self, _cluster: &ClusterName) -> Result<Restores, StoreError> {
-        Ok(Restores::default())
-    }
+    async fn restores(&self, cluster: &ClusterName) -> Result<Restores, StoreError>;
 
     /// Replaces what [`Self::restores`] returns. The caller must hold the lock.
-    async fn note_restores(&self, cluster: &ClusterName, _restores: &Restores) -> Result<(), StoreError> {
-        Err(StoreError::Io {
-            action: "record the restores of",
-            path: cluster.to_string(),
-            source: std::io::ErrorKind::Unsupported.into(),
-        })
-    }
+    async fn note_restores(&self, cluster: &ClusterName, restores: &Restores) -> Result<(), StoreError>;
 
-    /// The reformats that the operator has accepted. The default knows of none.
+    /// The reformats that the operator has accepted.
     ///
     /// # Errors
     /// Fails if the note exists but cannot be read.
-    async fn acceptance(&self, _cluster: &ClusterName) -> Result<Acceptance, StoreError> {
-        Ok(Acceptance::default())
-    }
+    async fn acceptance(&self, cluster: &ClusterName) -> Result<Acceptance, StoreError>;
 
     /// Like [`Control::adopt`], and notes which reformats are accepted. `adopt` leaves that unchanged.
-    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, _acceptance: Acceptance) -> Result<(), StoreError> {
-        self.adopt(cluster, id).await
-    }
+    async fn accept(&self, cluster: &ClusterName, id: &ClusterId, acceptance: Acceptance) -> Result<(), StoreError>;
 
     /// Results of the last runs of this kind.
     async fn last_runs(&self, cluster: &ClusterName, kind: RunKind) -> Result<LastRuns, StoreError>;

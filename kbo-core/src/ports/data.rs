@@ -50,10 +50,8 @@ pub trait NodeData: Named {
     /// ([`ByteSink::cut`]), a node may send the archive in chunks instead, without those that the sink already has.
     async fn archive(&self, request: &ArchiveRequest, sink: &mut dyn ByteSink) -> Result<ArchiveReport, NodeError>;
 
-    /// Compares files of a data archive with the live ones, and holds what matches for the run's `stage`. By default nothing does.
-    async fn reuse(&self, _request: &reuse::ReuseRequest) -> Result<reuse::ReuseReport, NodeError> {
-        Ok(reuse::ReuseReport::default())
-    }
+    /// Compares files of a data archive with the live ones, and holds what matches for the run's `stage`.
+    async fn reuse(&self, request: &reuse::ReuseRequest) -> Result<reuse::ReuseReport, NodeError>;
 
     /// Unpacks an archive beside the live directories, and verifies it with the archive's SHA-256. It may arrive in
     /// chunks ([`BackupStore::open_for_node`]).

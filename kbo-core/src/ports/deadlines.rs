@@ -15,8 +15,7 @@ use crate::inventory::Runner;
 use crate::ports::clock::Clock;
 use crate::ports::decorator::{Ask, Asked, Decorator};
 use crate::ports::node::*;
-use crate::ports::operations::{Deadline, Limit};
-use crate::ports::query::{Answer, Inquiry};
+use crate::ports::operations::Limit;
 use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
 
 /// How long a stream may stand still.
@@ -98,15 +97,7 @@ impl Decorator for DeadlineNode {
     }
 
     async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
-        self.pass_within(asked.deadline(), asked, ask).await
-    }
-
-    async fn pass_within<'a, T: Send>(
-        &self,
-        (limit, what): Deadline,
-        asked: Asked<'a>,
-        ask: Ask<'a, T>,
-    ) -> Result<T, NodeError> {
+        let (limit, what) = asked.deadline();
         let limit = match limit {
             Limit::Patience => self.patience,
             Limit::PatiencePlus(more) => self.patience + more,
@@ -117,7 +108,9 @@ impl Decorator for DeadlineNode {
         let answer = self.within(limit, what, ask()).await;
         match (asked, answer) {
             // Asked once more: one slow answer of an engine is no reason to undo a run.
-            (Asked::Look, Err(error)) if error.kind == NodeErrorKind::TimedOut => self.within(limit, what, ask()).await,
+            (Asked::Look | Asked::Probe, Err(error)) if error.kind == NodeErrorKind::TimedOut => {
+                self.within(limit, what, ask()).await
+            }
             (Asked::Stop(_), Err(error))
                 if matches!(error.kind, NodeErrorKind::Unreachable | NodeErrorKind::TimedOut) =>
             {
@@ -217,11 +210,7 @@ impl<'s> ByteSink for Meter<'_, '_, dyn ByteSink + 's> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.inquire(Inquiry::Chunks(query)).await?.try_into()
-    }
-
-    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
-        self.flow.other_end(self.stream.inquire(inquiry)).await
+        self.flow.other_end(self.stream.ask(query)).await
     }
 }
 

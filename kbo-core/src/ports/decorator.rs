@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use crate::ids::NodeName;
 use crate::ports::node::*;
 pub use crate::ports::operations::Asked;
-use crate::ports::operations::Deadline;
 use crate::ports::stream::{ByteSink, ByteSource};
 
 /// A transport that wraps another one and adds something around each operation.
@@ -21,11 +20,6 @@ pub trait Decorator: Send + Sync {
 
     /// Performs an operation by calling `ask`: once, or repeatedly if the operation is idempotent.
     async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError>;
-
-    /// Like [`Self::pass`], for an operation that only resembles `asked` and has a deadline of its own.
-    async fn pass_within<'a, T: Send>(&self, _: Deadline, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
-        self.pass(asked, ask).await
-    }
 
     /// Wraps the release of the node.
     async fn pass_release(&self) -> Result<(), NodeError> {

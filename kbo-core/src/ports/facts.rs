@@ -2,18 +2,17 @@
 
 mod dirs;
 
+pub use dirs::{DirFacts, DirSpace, LinkProbe, MetaProperties, Presence};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::hazard::{Hazard, StartRisk};
 use crate::ids::RunId;
 use crate::inventory::Dataset;
 use crate::manifest::Sha256;
 use crate::ports::node::NodeError;
 use crate::ports::owner::LeaseFacts;
-use crate::streams::StreamsState;
-
-pub use dirs::{DirFacts, DirSpace, LinkProbe, MetaProperties, Presence};
+use crate::restore::streams::StreamsState;
+use crate::run::hazard::{Hazard, StartRisk};
 
 /// Selects the facts to collect. Examining large directories takes time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,7 +95,6 @@ impl NodeFacts {
 
 /// Which directory a log dir is, and whether Kafka works on it. Finding that out takes a few system calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogDirFacts {
     /// The path as configured.
     pub path: String,
@@ -133,7 +131,6 @@ impl LogDirFacts {
 /// State of the lock that a running Kafka holds on the file `.lock` of a log dir.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LogDirLock {
     /// A process holds it.
     Held,
@@ -273,7 +270,6 @@ impl KafkaSetup {
 /// What keeps the files of a log dir.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Storage {
     /// A volume, or a directory of the machine.
     #[default]

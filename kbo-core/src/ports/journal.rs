@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 
 use crate::ids::RunId;
-use crate::journal::Entry;
 use crate::ports::store::StoreError;
+use crate::run::journal::Entry;
 
 /// The journal of one run.
 #[async_trait]

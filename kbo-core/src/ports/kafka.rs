@@ -5,9 +5,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use crate::ports::entrance::Entrances;
+use super::endpoints::ClientEndpoints;
 use crate::ports::listener::ListenerFacts;
-use crate::ports::node::{Named, NodeError, NodeErrorKind};
+use crate::ports::node::{Named, NodeError};
 use crate::ports::serving::{ServingAnswer, ServingRequest};
 use crate::ports::topics::{PartitionName, TopicsAnswer, TopicsRequest};
 
@@ -18,7 +18,7 @@ use crate::ports::topics::{PartitionName, TopicsAnswer, TopicsRequest};
 /// Every implementation passes `kbo_testing::conformance::kafka`.
 ///
 /// - **Its own node only.** Each request goes to the listener of this node, so an answer proves that this node serves.
-///   Only [`KafkaQuestion::Topics`], [`KafkaQuestion::Entrances`] and [`KafkaQuestion::AnonymousWrites`] are answered from files.
+///   Only [`KafkaQuestion::Topics`], [`KafkaQuestion::ClientEndpoints`] and [`KafkaQuestion::AnonymousWrites`] are answered from files.
 /// - **Not ready is not an error.** If Kafka does not answer, or not completely, the result is [`KafkaAnswer::NotYet`]
 ///   or [`KafkaAnswer::Loading`], with the reason. Errors concern the node: it cannot be reached, or its configuration cannot be read.
 #[async_trait]
@@ -38,10 +38,7 @@ pub trait NodeKafka: Named {
     async fn topics(&self, request: &TopicsRequest) -> Result<TopicsAnswer, NodeError>;
 
     /// Asks what Kafka serves, or keeps it from deleting that, after a restore. With the default, restores are unproven.
-    async fn serving(&self, _request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        let text = "its transport cannot ask what Kafka serves";
-        Err(NodeError::new(NodeErrorKind::State, text))
-    }
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError>;
 }
 
 /// A query to the node's own Kafka listener.
@@ -59,7 +56,7 @@ pub enum KafkaQuestion {
     /// Topics, groups, ACLs and users, from the node's own files. This needs no credentials, and Kafka may be down.
     Topics,
     /// How a client gets into a broker, from the node's own files.
-    Entrances,
+    ClientEndpoints,
     /// The users' partitions that got a batch without a producer id within [`RECENT`], from the node's own files.
     AnonymousWrites,
 }
@@ -95,7 +92,7 @@ pub enum KafkaAnswer {
     /// What the node holds, as an index that `kbo_archive::topics` reads.
     Topics(String),
     /// The broker's listeners, with credentials.
-    Entrances(Entrances),
+    ClientEndpoints(ClientEndpoints),
     /// Each of those partitions, with the offset of the last such batch.
     AnonymousWrites(Vec<(PartitionName, i64)>),
 }

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::machine::Phase;
 use crate::plan::{Plan, Step};
+use crate::run::machine::Phase;
 use crate::text::counted;
 
 /// A progress event, sent in the order in which things happen.
@@ -46,7 +46,7 @@ pub enum MonitorEvent {
     Warning {
         message: String,
         /// Whether the run will need attention because of it
-        /// ([`Outcome::Attention`](crate::report::Outcome::Attention)).
+        /// ([`Outcome::Attention`](crate::run::report::Outcome::Attention)).
         attention: bool,
     },
     /// What the run is waiting for.
@@ -59,10 +59,9 @@ pub enum MonitorEvent {
     Note { node: NodeName, message: String },
 }
 
-/// These begin a line for the operator that a node sends as its progress, in the place of a [`Transfer`].
-#[doc(hidden)]
+/// Begins a line for the operator that a node sends as its progress, in the place of a [`Transfer`].
 pub const NODE_NOTE: &str = "note: ";
-#[doc(hidden)]
+/// Begins such a line that also goes into the report.
 pub const NODE_WARNING: &str = "warning: ";
 
 /// Bytes in transit between a node and the store.
@@ -101,7 +100,6 @@ impl FromStr for Transfer {
 
 /// What a run waits for. Printed, it is what follows "waiting for".
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "a field such as `node` is explained by its variant")]
 pub enum Waiting {
     /// A node's answer to the run's claim. This may take a while, because the node first undoes what a dead run has
@@ -149,7 +147,7 @@ pub enum Waiting {
     Companion { node: NodeName, why: String },
 }
 
-/// Begins the addresses in a node's reason why its Kafka does not answer. The released `KafkaAnswer` and [`Waiting`] have one text for both.
+/// Begins the addresses in a node's reason why its Kafka does not answer. `KafkaAnswer` and [`Waiting`] have one text for both.
 pub const LISTENER_DETAILS: &str = "Kafka's listener ";
 
 impl Waiting {

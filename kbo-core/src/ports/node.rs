@@ -68,7 +68,6 @@ pub struct NodeError {
 /// Causes of a [`NodeError`] that its kind does not tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Cause {
     /// The passphrase does not decrypt the SSH key. Another one may.
     WrongPassphrase,
@@ -84,6 +83,20 @@ pub enum Cause {
     UnsupportedMechanism,
     /// Kafka's listener wants a password or a certificate, and kbo has none.
     NoCredentials,
+    /// The SSH server has rejected the login.
+    LoginRefused,
+    /// The engine lacks a network that the container needs.
+    NoNetwork,
+    /// Another container or process has the name or the address.
+    InUse,
+    /// The engine has given the port to another container.
+    PortAllocated,
+    /// The engine cannot set or lift the limit of processes.
+    NoPidsController,
+    /// Kubernetes has an object of that name.
+    AlreadyExists,
+    /// The namespace is being deleted.
+    NamespaceTerminating,
 }
 
 /// Kinds of failure on a node.
@@ -158,8 +171,8 @@ impl NodeError {
 
     /// Sets the exact cause.
     #[must_use]
-    pub fn caused_by(mut self, cause: Cause) -> Self {
-        self.cause = Some(cause);
+    pub fn caused_by(mut self, cause: impl Into<Option<Cause>>) -> Self {
+        self.cause = cause.into();
         self
     }
 

@@ -86,12 +86,10 @@ pub struct Claim {
     #[serde(default)]
     pub leaves_dead: bool,
     /// With `leaves_dead`: whether the node first stops and swaps back what runs on data of dead runs. It starts nothing.
-    #[doc(hidden)]
     #[serde(default)]
     pub returns_data: bool,
     /// If the run replaces the metadata of all controllers: how many of them are running. Otherwise 0.
     /// An undo sends 0 if one of them is out of reach. The node then does not start on its own after it has swapped back.
-    #[doc(hidden)]
     #[serde(default)]
     pub running_voters: usize,
 }
@@ -127,7 +125,6 @@ pub struct StartedAlone {
 
 /// A dead run that had to be undone on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeftUndone {
     /// The run that the lease was taken for.
     pub run: RunId,
@@ -154,7 +151,6 @@ impl LeftUndone {
     pub(crate) const ONLY_ASKED: &str = "the node was only asked what is left";
 
     /// Whether no run may begin before a recovery has succeeded. Its claim would make this node undo the restore without the others.
-    #[doc(hidden)]
     pub fn needs_recovery(&self) -> bool {
         self.on_trial || self.with_controllers || self.is_stuck
     }

@@ -14,7 +14,6 @@ use crate::topics::Committed;
 /// A request about what Kafka serves. Each can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ServingRequest {
     /// Reads [`NodeSettings`] from the node's files. This needs no credentials, and Kafka may be down.
     Settings,
@@ -130,7 +129,6 @@ pub type FeatureRanges = BTreeMap<String, (i16, i16)>;
 /// The part of a node's Kafka that gets a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Recipient {
     /// Its controller. Only the active one answers.
     Controller,
@@ -141,7 +139,6 @@ pub enum Recipient {
 /// The answer to a [`ServingRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum ServingAnswer {
     /// No answer now, for this reason. Try again, or ask another node.
     NotYet(String),
@@ -173,7 +170,6 @@ pub enum ServingAnswer {
 
 /// A replica that a run has taken out of a log dir, and that the node still has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DisplacedReplica {
     /// The partition that it was a replica of.
     pub name: PartitionName,
@@ -208,7 +204,6 @@ impl DisplacedReplica {
 
 /// What decides when Kafka deletes records and offsets, and which producer ids it issues.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeSettings {
     /// `retention.ms`, `cleanup.policy` and `offsets.retention.minutes` of its broker, as far as they are set.
     pub defaults: BTreeMap<String, String>,
@@ -235,7 +230,6 @@ pub struct NodeSettings {
 /// A topic as a broker serves it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LiveTopic {
     /// The broker does not tell, for this reason.
     Denied(String),
@@ -251,7 +245,6 @@ pub enum LiveTopic {
 /// A group as its coordinator has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum GroupState {
     /// The coordinator does not tell or does not take its offsets, for this reason.
     Denied(String),
@@ -263,6 +256,5 @@ pub enum GroupState {
 
 impl ServingRequest {
     /// The port with which [`Self::Locate`] asks for a host alone.
-    #[doc(hidden)]
     pub const ANY_PORT: u16 = 0;
 }

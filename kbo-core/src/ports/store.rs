@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::health::{Health, Verdict};
+use crate::backups::health::{Health, Verdict};
 use crate::ids::{BackupId, BackupName, ClusterName};
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
 use crate::manifest::Sha256;
-use crate::ports::query::{Answer, Inquiry};
 
 /// The receiving end of a stream.
 ///
@@ -23,37 +22,19 @@ pub trait ByteSink: Send {
         None
     }
 
-    /// Answers a node that cuts its archive.
+    /// Answers a node that cuts its archive. By default the sink has no chunks and keeps no notes.
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
         Ok(match query {
             Query::Offer(chunks) => Response::Wanted(vec![true; chunks.len()]),
             Query::Hints(_) => Response::Hints(vec![]),
+            _ => Response::Nothing,
         })
-    }
-
-    /// Answers any inquiry. By default the sink keeps no notes.
-    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
-        match inquiry {
-            Inquiry::Chunks(query) => self.ask(query).await.map(Answer::Chunks),
-            _ => Ok(Answer::Nothing),
-        }
-    }
-}
-
-impl TryFrom<Answer> for Response {
-    type Error = StreamError;
-
-    fn try_from(answer: Answer) -> Result<Self, StreamError> {
-        match answer {
-            Answer::Chunks(response) => Ok(response),
-            _ => Err(StreamError::Other(
-                "the answer does not fit the question about chunks".to_owned(),
-            )),
-        }
     }
 }
 
 /// What a node asks a sink that keeps archives in chunks.
+///
+/// A node leaves a *note* on each file that it may skip next time. The sink keeps the notes with the backup, and does not read them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
@@ -61,6 +42,14 @@ pub enum Query {
     Offer(Vec<Sha256>),
     /// Where did the previous backup cut these segments? At most [`HINTED_FILES`] paths in the archive.
     Hints(Vec<String>),
+    /// What does the previous backup have of these files? Paths come in the order of the archive, also from one query to the next.
+    Previous(Vec<String>),
+    /// Paths with their notes for the next backup, in the order of the archive.
+    Keep(Vec<(String, String)>),
+    /// From the central machine, before the node begins: the node gets no notes, and so reads every file.
+    WithholdNotes,
+    /// Like [`Self::Previous`], about the archive with this hash, from which the files were restored.
+    Restored(Sha256, Vec<String>),
 }
 
 /// The answer to a [`Query`].
@@ -72,7 +61,23 @@ pub enum Response {
     /// For each segment, the ascending positions at which chunks ended: at most [`HINTS`]. They may be missing or wrong. That costs space,
     /// and never changes what the archive contains.
     Hints(Vec<Vec<u32>>),
+    /// To [`Query::Previous`] and [`Query::Restored`], for as many of the first paths as fit into a message.
+    Previous(Vec<Option<PreviousFile>>),
+    /// To any other query, and from a sink that keeps no notes.
+    Nothing,
 }
+
+/// A file of the previous backup that has a note, and of which the sink has every chunk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousFile {
+    /// As the node has left it.
+    pub note: String,
+    /// SHA-256 and length of each chunk.
+    pub chunks: Vec<(Sha256, u32)>,
+}
+
+/// Bytes of the longest note. Messages with notes stay below four times as much.
+pub const LONGEST_NOTE: usize = 1 << 20;
 
 /// Most segments in one [`Query::Hints`].
 pub const HINTED_FILES: usize = 64;

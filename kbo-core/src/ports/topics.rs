@@ -195,7 +195,6 @@ pub struct StagedPartition {
 
 impl StagedPartition {
     /// A replica of a backup that becomes the only one of its partition, and keeps its epochs.
-    #[doc(hidden)]
     pub fn of(replica: &crate::topics::Replica, is_clean: bool) -> Self {
         Self {
             name: PartitionName::new(&replica.topic, replica.partition),

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use serde::Serialize;
 use sha2::Digest;
 
-use crate::health::{Check, Verdict};
+use crate::backups::health::{Check, Verdict};
 use crate::ids::BackupId;
 use crate::manifest::{ArchiveRecord, FORMAT, Manifest, Sha256};
 use crate::ports::store::{BackupStore, StoreError};
 use crate::ports::stream::{ByteSink, StreamError};
-use crate::report::chain;
+use crate::run::report::chain;
 use crate::text::counted;
 
 /// The file of a backup that holds its manifest.

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use super::{Finding, FindingKind, Judge, Purpose, Severity, mounted_at, source, supervised_by_another};
 use crate::ids::NodeName;
 use crate::inventory::{Cluster, Companion, Dataset, Member};
-use crate::machine::{Mode, Operation};
 use crate::plan::{Plan, Step};
 use crate::ports::node::{Cause, ContainerFacts, ContainerState, DirFacts, NodeError, NodeFacts};
+use crate::run::machine::{Mode, Operation};
 
 impl Judge<'_> {
     /// The checks that companions share with nodes.

@@ -8,8 +8,8 @@ use super::members::node_id;
 use super::{Input, Judge, Severity};
 use crate::ids::NodeName;
 use crate::inventory::Node;
-use crate::machine::Mode;
 use crate::ports::node::{BrokerState, NodeFacts, PartitionState, Presence};
+use crate::run::machine::Mode;
 use crate::text::{counted, some_of};
 
 /// Parts of a cluster that were degraded before the run.

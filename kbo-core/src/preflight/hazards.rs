@@ -2,11 +2,11 @@
 
 use super::supervisors::move_out;
 use super::{Finding, FindingKind};
-use crate::hazard::{Doubt, Hazard};
 use crate::inventory::{Dataset, Node, Runner};
-use crate::machine::Operation;
 use crate::plan::{Plan, Saving};
 use crate::ports::node::NodeFacts;
+use crate::run::hazard::{Doubt, Hazard};
+use crate::run::machine::Operation;
 
 const OVERRIDE: &str = "if kbo is wrong, --trust-restart overrides this";
 

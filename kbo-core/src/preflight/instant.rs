@@ -8,8 +8,8 @@ use super::log_dirs::data;
 use super::topics::{Topics, unknown};
 use super::{Finding, FindingKind, Judge, Severity, Subject};
 use crate::inventory::{Member, Node};
-use crate::machine::Mode;
 use crate::ports::node::{ContainerState, LinkProbe, NodeFacts, PartitionState};
+use crate::run::machine::Mode;
 use crate::text::{counted, some_of};
 
 /// Alternative named in every refusal here.

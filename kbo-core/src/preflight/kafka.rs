@@ -3,9 +3,9 @@
 use super::{Finding, FindingKind, Judge, Purpose, Severity};
 use crate::ids::NodeName;
 use crate::inventory::{Cluster, Dataset, Node};
-use crate::machine::Operation;
 use crate::plan::Plan;
 use crate::ports::node::{Cause, NodeErrorKind};
+use crate::run::machine::Operation;
 use crate::text::{counted, some_of};
 
 /// Refuses a plan that stops Kafka, and would then wait for an answer for which kbo has no login. A new container may have other listeners.

@@ -21,11 +21,13 @@ mod start_ids;
 mod supervisors;
 mod topics;
 
-pub use crate::finding::{Finding, FindingKind, Severity};
+use std::collections::{BTreeMap, BTreeSet};
+
 pub(crate) use companions::Stack;
 pub use degraded::Degraded;
 pub(crate) use degraded::{broken_partitions, is_leaderless};
 pub(crate) use hazards::{doubted_in, harmed_by, in_doubt, wiped_by_its_start};
+use jiff::Timestamp;
 pub(crate) use kafka::refuse_blind_restart;
 pub(crate) use locks::{Unlocked, other_directory};
 pub(crate) use log_dirs::{in_tmpfs_volumes, orphaned_by_removal};
@@ -40,17 +42,14 @@ pub(crate) use start_ids::replacement_cannot_start;
 pub(crate) use supervisors::{lost_with_container, supervised_by_another};
 pub(crate) use topics::Topics;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use jiff::Timestamp;
-
-use crate::floor::FreeFloor;
 use crate::ids::{ClusterId, NodeName, RunId};
 use crate::inventory::{Cluster, Dataset, Member, Node};
-use crate::machine::Mode;
 use crate::manifest::NodeRecord;
 use crate::ports::node::{BrokerState, Cause, DirFacts, NodeError, NodeFacts, Owner, PartitionState};
 use crate::ports::store::Space;
+pub use crate::run::finding::{Finding, FindingKind, Severity};
+use crate::run::floor::FreeFloor;
+use crate::run::machine::Mode;
 
 /// The purpose of the run, on which the checks depend.
 #[derive(Debug, Clone, PartialEq)]
@@ -179,11 +178,9 @@ struct Judge<'a> {
 impl Finding {
     /// The refusal because a request to a node has failed.
     pub(crate) fn of_error(node: &NodeName, error: &NodeError) -> Self {
-        // These are the engine's words. It has no code for a missing network.
-        let lacks_network = error.message.contains("network") && error.message.contains("not found");
         let mut finding = Self::refusal(&error.message).on(node);
         finding.hint.clone_from(&error.hint);
-        if lacks_network || error.cause == Some(Cause::NoContainer) {
+        if matches!(error.cause, Some(Cause::NoContainer | Cause::NoNetwork)) {
             finding.kind = FindingKind::NoContainer;
         }
         finding

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::container::command_names;
-use crate::finding::Finding;
 use crate::inventory::Node;
 use crate::ports::node::ContainerFacts;
+use crate::run::finding::Finding;
 
 /// Where Bitnami's image looks for mounted configuration and certificates.
 const BITNAMI_MOUNTED: &str = "/bitnami/kafka/config";

@@ -6,8 +6,8 @@ use super::log_dirs::is_same;
 use super::{Finding, FindingKind, Judge, Purpose, copied_once};
 use crate::ids::RunId;
 use crate::inventory::{Dataset, Member, Node};
-use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, ContainerState, DirFacts, EngineMount, LinkProbe, NodeFacts, Presence};
+use crate::run::machine::Mode;
 use crate::text::{counted, human, some_of};
 
 /// Maximum clock skew without a warning. Record timestamps and Kafka's retention depend on the nodes' clocks.

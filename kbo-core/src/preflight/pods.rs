@@ -9,9 +9,9 @@ use super::{Finding, FindingKind, Judge, Purpose};
 use crate::container::{IdSource, PodRecord};
 use crate::ids::ClusterId;
 use crate::inventory::{Dataset, Node, Runner};
-use crate::machine::Operation;
 use crate::plan::Plan;
 use crate::ports::node::{LogDirLock, NodeFacts};
+use crate::run::machine::Operation;
 use crate::text::quoted;
 
 /// The refusal of a plan that would leave a pod down.

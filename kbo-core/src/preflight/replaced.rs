@@ -2,7 +2,7 @@
 //! what happens to them.
 
 use super::{Judge, Purpose};
-use crate::replaced::Kept;
+use crate::restore::replaced::Kept;
 
 impl Judge<'_> {
     pub(super) fn replaced(&mut self) {

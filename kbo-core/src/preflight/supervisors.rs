@@ -6,8 +6,8 @@ use super::log_dirs::anonymous_log_dirs;
 use super::{Finding, Judge, Purpose, Severity};
 use crate::container::anonymous_volume;
 use crate::inventory::{FOR_A_USER, Member, Node, Runner};
-use crate::machine::Mode;
 use crate::ports::node::{ContainerFacts, NodeFacts, Storage, UnitFacts};
+use crate::run::machine::Mode;
 
 const RESTORE: &str = "kbo restore latest";
 

@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::ports::topics::PartitionName;
-use crate::topics::{COMMITS, Holdings, Partition, Picture, Replica, Transaction, is_internal};
+use crate::topics::{COMMITS, ClusterContents, Holdings, Partition, Replica, Transaction, is_internal};
 
 /// Offsets that a sample reads at each end of a partition.
 const SAMPLE: i64 = 100;
 
 /// What a backup promises.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Expected {
     /// Those that a started broker may lead.
     pub partitions: Vec<Log>,
@@ -28,7 +27,6 @@ pub struct Expected {
 
 /// A partition.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Log {
     /// Topic and number.
     pub name: PartitionName,
@@ -68,7 +66,6 @@ impl Log {
 
 /// A replica in an archive.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ArchivedReplica {
     /// `node.id`
     pub broker: i32,
@@ -80,7 +77,6 @@ pub struct ArchivedReplica {
 
 /// A group's offset in a partition.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Commit {
     pub(super) partition: PartitionName,
     /// The offset in the replica that leads.
@@ -125,7 +121,7 @@ impl Expected {
                 brokers.replicas.entry(key).or_default().push(replica);
             }
         }
-        let (picture, mut expected) = (Picture::of(holdings.to_vec()), Self::default());
+        let (picture, mut expected) = (ClusterContents::of(holdings.to_vec()), Self::default());
         for (name, topic) in &picture.topics {
             let policy = topic
                 .config
@@ -296,9 +292,8 @@ fn pieces(whole: &Range<i64>, ranges: &[Range<i64>], sample: bool) -> Vec<Range<
 
 #[cfg(test)]
 mod tests {
-    use crate::topics::{Assigned, Committed, Metadata, Segment, TopicMetadata};
-
     use super::*;
+    use crate::topics::{Assigned, Committed, Metadata, Segment, TopicMetadata};
 
     fn replica(start: i64, end: i64, epoch: i32, high_watermark: i64) -> Option<Replica> {
         Some(Replica {

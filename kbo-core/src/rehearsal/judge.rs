@@ -36,7 +36,6 @@ pub trait Batches: PartialEq {
 
 /// Compares a backup with its indexes, and with what its cluster serves.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Judge {
     /// What there is to read.
     pub expected: Expected,

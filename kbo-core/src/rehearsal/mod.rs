@@ -1,6 +1,6 @@
 //! The verdict of a rehearsal (`kbo drill`): what a backup's cluster has to serve, the rules by which it is judged, and the result.
 //!
-//! The sandbox of kbo-transport starts the cluster, reads files and brokers, and shows the [`Judge`] what it gets. The [`Rehearsal`] is
+//! kbo-sandbox starts the cluster, reads files and brokers, and shows the [`Judge`] what it gets. The [`Rehearsal`] is
 //! stored with the record of its run.
 
 mod expected;

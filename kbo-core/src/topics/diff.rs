@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::contents::{ClusterContents, Topic, is_internal};
 use super::holdings::Committed;
-use super::picture::{Picture, Topic, is_internal};
 use crate::text::counted;
 
 /// Something that differs.
@@ -67,7 +67,7 @@ impl fmt::Display for Subject {
 }
 
 /// Compares two pictures. Kafka's own topics are left out: they change with every start.
-pub fn diff(first: &Picture, second: &Picture) -> Vec<Difference> {
+pub fn diff(first: &ClusterContents, second: &ClusterContents) -> Vec<Difference> {
     let mut found = Differences::default();
     for (name, one, other) in joined(&first.topics, &second.topics) {
         if is_internal(name) {

@@ -200,7 +200,6 @@ impl Replica {
 /// What a replica knows of transactions that are ending. Producers are given by their ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Endings {
     /// The producer epoch of each open transaction.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -225,7 +224,6 @@ impl Endings {
 /// What a replica's `leader-epoch-checkpoint` says of its first offset. Kafka rewrites that file as soon as it deletes records, but its
 /// checkpoint of first offsets only once a minute.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Deletion {
     /// The offset at which the first epoch begins.
     pub before: i64,

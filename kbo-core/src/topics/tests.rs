@@ -43,7 +43,7 @@ fn read(assigned: Assigned, ends: [i64; 3]) -> (String, bool) {
     let nodes = (1..)
         .zip(ends)
         .map(|(id, end)| node(id, Some(metadata(assigned.clone())), vec![replica(end)]));
-    let picture = Picture::of(nodes.collect());
+    let picture = ClusterContents::of(nodes.collect());
     let held = picture.topics["orders"].partitions[&0].held.clone().unwrap();
     (held.source, held.is_in_sync)
 }
@@ -91,11 +91,11 @@ fn what_is_left_of_a_deleted_topic_is_not_in_the_picture() {
         Some(metadata(Assigned::default())),
         vec![of_before.clone(), unknown],
     )];
-    let picture = Picture::of(nodes);
+    let picture = ClusterContents::of(nodes);
     assert_eq!(picture.topics.len(), 1);
     assert_eq!(picture.topics["orders"].partitions[&0].held, None);
     // Without metadata, the replicas alone tell what there is.
-    let picture = Picture::of(vec![node(1, None, vec![of_before])]);
+    let picture = ClusterContents::of(vec![node(1, None, vec![of_before])]);
     assert!(picture.topics["orders"].partitions[&0].held.is_some());
 }
 
@@ -109,7 +109,7 @@ fn the_newest_metadata_count() {
         node(1, Some(newer), vec![]),
         node(2, Some(metadata(Assigned::default())), vec![]),
     ];
-    assert!(Picture::of(nodes).topics.is_empty());
+    assert!(ClusterContents::of(nodes).topics.is_empty());
 }
 
 fn committed(offset: i64) -> Committed {
@@ -125,7 +125,7 @@ fn committed(offset: i64) -> Committed {
 
 #[test]
 fn each_kind_of_difference_is_named() {
-    let first = Picture::of(vec![node(1, Some(metadata(Assigned::default())), vec![replica(5)])]);
+    let first = ClusterContents::of(vec![node(1, Some(metadata(Assigned::default())), vec![replica(5)])]);
     assert_eq!(diff(&first, &first), []);
     let mut second = first.clone();
     let orders = second.topics.get_mut("orders").unwrap();

@@ -8,7 +8,6 @@ use jiff::Timestamp;
 
 /// The first thing that a restore of topics leaves out. Everything behind it in the partition goes too.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Until {
     /// In each partition, the first record whose timestamp is this or later.
     Time(Timestamp),
@@ -86,7 +85,6 @@ impl fmt::Display for Until {
 
 /// What an [`Until`] takes from a partition of a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
 pub struct Cut {
     /// The first offset that is left out; `backup_end` if none is.
     pub offset: i64,

@@ -7,7 +7,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Orchestrator};
 use kbo_core::ports::control::Control;
 use kbo_core::ports::store::StoreError;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, Faults, MemoryStore, Moment, Shape};
 
 use crate::scene::{BACKUP, Scene};

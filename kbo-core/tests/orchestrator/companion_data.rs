@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kbo_core::inventory::{Companion, Dataset};
-use kbo_core::machine::Operation;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{Orchestrator, RestoreRequest};
 use kbo_core::ports::node::ContainerState::{Missing, Paused, Restarting, Stopped};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{NodeState, Shape};
 use serde_json::json;
 

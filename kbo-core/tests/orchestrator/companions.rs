@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, STACK, Scene};

@@ -7,7 +7,7 @@ use kbo_core::ids::{ClusterId, NodeName};
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::{CreateRequest, Formatting, Orchestrator, Prepared, Quorum};
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, Recorder, Shape};
 use serde_json::{Value, json};
 

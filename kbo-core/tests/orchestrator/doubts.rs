@@ -1,10 +1,10 @@
 //! Starts that kbo cannot call harmless. The simulation has those that wipe while something else goes wrong.
 
 use kbo_core::container::Body;
-use kbo_core::machine::{Operation, Phase};
 use kbo_core::orchestrator::{CreateRequest, Orchestrator, Prepared};
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::{Operation, Phase};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape, doubtful_start};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kbo_core::manifest::BackupKind;
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, GROUPS, Job, RESTORE, SHAPES, STACK, Scene};

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kbo_core::ids::NodeName;
-use kbo_core::machine::{Operation, Phase};
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Orchestrator};
 use kbo_core::plan::Overlap;
 use kbo_core::ports::monitor::MonitorEvent;
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::preflight::Severity;
-use kbo_core::report::Outcome;
+use kbo_core::run::machine::{Operation, Phase};
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, Recorder, Shape, breathe};
 
 use crate::scene::{Alone, BACKUP, GROUPS, RESTORE, Scene, backup};

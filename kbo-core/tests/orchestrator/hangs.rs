@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kbo_core::machine::Phase;
 use kbo_core::orchestrator::Settings;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent};
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::Outcome;
+use kbo_core::run::machine::Phase;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Recorder, Shape};
 
 use crate::scene::{BACKUP, Job, RESTORE, Scene};

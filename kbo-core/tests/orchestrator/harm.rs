@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use kbo_core::hazard::{Deed, Hazard};
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::ports::store::BackupStore;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::hazard::{Deed, Hazard};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, SHAPES, Scene};

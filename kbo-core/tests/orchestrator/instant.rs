@@ -6,7 +6,7 @@ use std::time::Duration;
 use kbo_core::manifest::BackupKind;
 use kbo_core::plan::Mode;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind, TopicSetup};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, SHAPES, STACK, Scene};

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kbo_core::ports::clock::Clock;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{BACKUP, GROUPS, Job, RESTORE, SHAPES, STACK, Scene};

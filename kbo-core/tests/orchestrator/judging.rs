@@ -6,7 +6,6 @@ mod severities;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kbo_core::floor::FreeFloor;
 use kbo_core::ids::{ClusterId, NodeName};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::NodeRecord;
@@ -18,6 +17,7 @@ use kbo_core::ports::node::{
 };
 use kbo_core::ports::store::Space;
 use kbo_core::preflight::{Finding, Input, Purpose, Severity, judge};
+use kbo_core::run::floor::FreeFloor;
 use kbo_testing::{FakeCluster, Shape};
 
 type AllFacts = BTreeMap<NodeName, Result<NodeFacts, NodeError>>;

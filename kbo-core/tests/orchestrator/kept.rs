@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{Orchestrator, Prepared, RestoreRequest};
 use kbo_core::plan::Previous;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
 use kbo_core::preflight::{Severity, refuses};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, Shape};
 
 use crate::scene::{Alone, Content, SHAPES, backup};
@@ -74,6 +74,7 @@ impl Kept {
             other_cluster: false,
             previous,
             kafka_only: false,
+            replaces_config: false,
         };
         let prepared = orchestrator.prepare_restore(request).await;
         (orchestrator, prepared)
@@ -329,6 +330,7 @@ async fn partitions_are_proven_on_the_restored_nodes_also_where_one_had_another_
         other_cluster: true,
         previous: Previous::UntilReady,
         kafka_only: false,
+        replaces_config: false,
     };
     let report = orchestrator
         .execute_alone(orchestrator.prepare_restore(request).await)

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::BackupRequest;
 use kbo_core::ports::node::{Claim, NodeErrorKind, NodeTransport, Owner, SnapshotRequest};
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, Faults, MemoryStore, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, Scene, backup};
 
 /// Expires the leases of `nodes` just before operation `at`.
-async fn fire(shape: Shape, job: Job, at: usize, nodes: &[&str]) -> (Scene, kbo_core::report::Report) {
+async fn fire(shape: Shape, job: Job, at: usize, nodes: &[&str]) -> (Scene, kbo_core::run::report::Report) {
     let scene = Scene::new(shape, job).await;
     let (cluster, names) = (
         scene.cluster.clone(),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kbo_core::machine::Operation;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::Shape;
 use serde_json::json;
 
@@ -99,7 +99,7 @@ async fn a_container_that_ends_is_reported_with_its_cause_long_before_the_timeou
         let starting = report
             .phases
             .iter()
-            .find(|time| time.phase == kbo_core::machine::Phase::Starting);
+            .find(|time| time.phase == kbo_core::run::machine::Phase::Starting);
         assert!(starting.unwrap().seconds < 10.0, "{report:#?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, Scene, restoring};

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kbo_core::backups::retention::{Policies, Policy};
 use kbo_core::ids::NodeName;
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Orchestrator, RotationRequest};
 use kbo_core::plan::Prior;
 use kbo_core::ports::node::{ClaimReport, CleanReport, ContainerNow, ContainerState, Held, KafkaAnswer, NodeTransport};
 use kbo_core::ports::store::{BackupStore, StoreError};
-use kbo_core::report::Outcome;
-use kbo_core::retention::{Policies, Policy};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{MockBackupStore, MockBackupWriter, MockNodeTransport, Shape};
 
 use crate::scene::{Alone, BACKUP, Scene};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::BackupRequest;
 use kbo_core::ports::node::TopicSetup;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{FakeCluster, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, Scene, backup};

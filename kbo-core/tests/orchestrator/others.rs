@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use kbo_core::ids::NodeName;
-use kbo_core::machine::Operation;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, SHAPES, Scene};

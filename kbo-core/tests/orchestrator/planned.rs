@@ -8,7 +8,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, CreateRequest, Orchestrator, Prepared};
 use kbo_core::plan::{Previous, prior_of};
 use kbo_core::ports::node::{ContainerState, FactsRequest, UnitFacts};
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{FakeCluster, MemoryStore, Shape, Work};
 use serde_json::json;
 
@@ -132,7 +132,7 @@ fn a_start_includes_a_companion_whose_unit_has_removed_its_container() {
     let run = kbo_core::ids::RunId::at(jiff::Timestamp::UNIX_EPOCH);
     let plan = kbo_core::plan::Plan::power(
         run,
-        kbo_core::machine::Operation::Start,
+        kbo_core::run::machine::Operation::Start,
         &[],
         &cluster,
         &prior.collect(),

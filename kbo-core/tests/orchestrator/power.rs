@@ -6,7 +6,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Cluster, Dataset};
-use kbo_core::machine::Operation;
 use kbo_core::ports::decorator::{Ask, Asked, Decorator};
 use kbo_core::ports::node::{
     ArchiveReport, ArchiveRequest, Cause, ContainerState, NodeError, NodeErrorKind, NodeTransport, StageReport,
@@ -14,7 +13,8 @@ use kbo_core::ports::node::{
 };
 use kbo_core::ports::stream::{ByteSink, ByteSource};
 use kbo_core::preflight::refuses;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, MemoryStore, Moment, NodeState, Recorder, Shape};
 
 use crate::scene::{Alone, RESTORE, SHAPES, Scene, restoring};
@@ -271,7 +271,9 @@ impl Decorator for NoLogin {
 
     async fn pass<'a, T: Send>(&self, asked: Asked<'a>, ask: Ask<'a, T>) -> Result<T, NodeError> {
         match asked {
-            Asked::Kafka => Err(NodeError::new(NodeErrorKind::Refused, "no login").caused_by(self.1)),
+            Asked::Kafka | Asked::Serving(_) => {
+                Err(NodeError::new(NodeErrorKind::Refused, "no login").caused_by(self.1))
+            }
             _ => ask().await,
         }
     }

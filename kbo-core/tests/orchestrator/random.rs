@@ -1,7 +1,7 @@
 //! Random clusters in random states, with random faults.
 
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 use proptest::prelude::*;
 

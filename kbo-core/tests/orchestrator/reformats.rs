@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kbo_core::backups::retention::{Policies, Policy};
 use kbo_core::config::Config;
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
@@ -9,8 +10,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{Orchestrator, Prepared, RestoreRequest};
 use kbo_core::plan::{Mode, Previous};
 use kbo_core::ports::control::Control;
-use kbo_core::report::{Outcome, Report};
-use kbo_core::retention::{Policies, Policy};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{FakeCluster, Files, MemoryStore, Shape};
 
 use crate::scene::{Alone, backup, restoring};

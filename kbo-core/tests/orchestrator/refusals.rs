@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use kbo_core::backups::retention::{Policies, Policy};
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RotationRequest;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::node::{ContainerState, LinkProbe};
 use kbo_core::preflight::Severity;
-use kbo_core::report::Outcome;
-use kbo_core::retention::{Policies, Policy};
+use kbo_core::run::report::Outcome;
 use kbo_testing::{FakeCluster, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, Scene};
@@ -286,6 +286,7 @@ async fn preflight_finds_what_speaks_against_a_run() {
                         other_cluster: false,
                         previous: kbo_core::plan::Previous::UntilReady,
                         kafka_only: false,
+                        replaces_config: false,
                     };
                     orchestrator.prepare_restore(request).await
                 }
@@ -394,6 +395,7 @@ async fn a_backup_of_another_cluster_is_refused_unless_that_is_wanted() {
         other_cluster: true,
         previous: kbo_core::plan::Previous::UntilReady,
         kafka_only: false,
+        replaces_config: false,
     };
     let report = orchestrator
         .execute_alone(orchestrator.prepare_restore(request).await)
@@ -416,6 +418,7 @@ async fn another_nodes_data_are_replaced_if_the_operator_says_so() {
             other_cluster,
             previous: kbo_core::plan::Previous::UntilReady,
             kafka_only: false,
+            replaces_config: false,
         };
         let report = orchestrator
             .execute_alone(orchestrator.prepare_restore(request).await)
@@ -535,14 +538,17 @@ async fn a_cluster_that_was_reformatted_is_refused_until_its_id_is_adopted_and_l
     };
     let report = scene.run(&orchestrator).await;
     assert_eq!(report.outcome, Outcome::Done, "{report:#?}");
-    let rotation = orchestrator.plan_rotation(&policies).await.unwrap();
+    let rotation = orchestrator
+        .plan_rotation(&policies, &Default::default())
+        .await
+        .unwrap();
     assert_eq!(
         rotation.decisions.len(),
         1,
         "the other id's is none of its business: {rotation:?}"
     );
     let request = RotationRequest::default().cluster_id(Some(NEW.parse().unwrap()));
-    let others = orchestrator.plan_rotation_of(&policies, &request).await.unwrap();
+    let others = orchestrator.plan_rotation(&policies, &request).await.unwrap();
     assert_eq!(
         others.decisions.iter().map(|one| &one.id).collect::<Vec<_>>(),
         [&first.id.unwrap()]

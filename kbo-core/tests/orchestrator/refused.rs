@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kbo_core::ids::RunId;
-use kbo_core::journal::{Entry, FORMAT, order};
 use kbo_core::orchestrator::Recovered;
 use kbo_core::ports::node::ContainerState;
-use kbo_core::report::Outcome;
-use kbo_core::undo::undo_steps;
+use kbo_core::run::journal::{Entry, FORMAT, order};
+use kbo_core::run::report::Outcome;
+use kbo_core::run::undo::undo_steps;
 use kbo_testing::{Effect, Faults, Moment, Shape, Unreadable};
 
 use crate::scene::{BACKUP, Job, RESTORE, STACK, Scene};

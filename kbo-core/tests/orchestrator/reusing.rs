@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use kbo_core::backups::retention::Policies;
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::ServingOptions;
 use kbo_core::ports::store::BackupStore;
-use kbo_core::report::{Outcome, Report};
-use kbo_core::retention::Policies;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::Shape;
 
 use crate::scene::{Alone, Job, Scene, restoring};
@@ -21,7 +21,7 @@ async fn scene() -> Scene {
 async fn is_spared(scene: &Scene) -> bool {
     let rotation = scene
         .orchestrator(None)
-        .plan_rotation(&Policies::default())
+        .plan_rotation(&Policies::default(), &Default::default())
         .await
         .expect("a rotation");
     let restored = rotation

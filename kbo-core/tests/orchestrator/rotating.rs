@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
+use kbo_core::backups::retention::{Candidate, Condition, Policies, Policy};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, RotationRequest};
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{BackupStore, Pin};
-use kbo_core::report::Outcome;
-use kbo_core::retention::{Candidate, Condition, Policies, Policy};
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, Faults, Moment, Shape};
 
 use crate::scene::{Alone, BACKUP, RESTORE, Scene, backup};
@@ -238,12 +238,16 @@ async fn what_a_run_that_has_not_ended_restores_stays() {
             other_cluster: false,
             previous: kbo_core::plan::Previous::UntilReady,
             kafka_only: false,
+            replaces_config: false,
         })
         .await;
     let restore = orchestrator.execute_alone(prepared).await;
     assert_eq!(restore.outcome, Outcome::Done, "{restore:#?}");
     scene.store.reopen(&restore.run);
-    let rotation = orchestrator.plan_rotation(&two_days().unwrap()).await.unwrap();
+    let rotation = orchestrator
+        .plan_rotation(&two_days().unwrap(), &Default::default())
+        .await
+        .unwrap();
     let goes: Vec<&BackupId> = rotation
         .decisions
         .iter()

@@ -8,7 +8,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{CreateRequest, Orchestrator};
 use kbo_core::ports::node::ContainerState;
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{FakeCluster, Files, MemoryStore, NodeState, Shape};
 use serde_json::json;
 
@@ -58,7 +58,7 @@ impl Disaster {
     async fn start(&self) {
         let orchestrator = self.orchestrator();
         let prepared = orchestrator
-            .prepare_power(kbo_core::machine::Operation::Start, &[], false)
+            .prepare_power(kbo_core::run::machine::Operation::Start, &[], false)
             .await;
         done(&orchestrator.execute_alone(prepared).await);
     }

@@ -4,15 +4,15 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kbo_core::backups::retention::Policies;
 use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::inventory::Dataset;
-use kbo_core::journal::order;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{BackupRequest, Orchestrator, Prepared, RestoreRequest};
 use kbo_core::plan::{Mode, Previous, Prior};
 use kbo_core::ports::node::ContainerState;
-use kbo_core::report::{Outcome, Report};
-use kbo_core::retention::Policies;
+use kbo_core::run::journal::order;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{FakeCluster, Faults, Files, MemoryStore, Shape, Uncontested};
 
 pub(crate) type Content = BTreeMap<(NodeName, Dataset), Vec<Files>>;
@@ -337,6 +337,7 @@ pub(crate) fn restoring(manifest: Manifest, datasets: Vec<Dataset>) -> RestoreRe
         other_cluster: false,
         previous: Previous::UntilReady,
         kafka_only: false,
+        replaces_config: false,
     }
 }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use kbo_core::inventory::Dataset;
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, Prepared, ServingOptions};
-use kbo_core::report::{Outcome, Report};
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report};
 use kbo_core::topics::Metadata;
 use kbo_testing::Shape;
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use kbo_core::floor::FreeFloor;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_core::report::Outcome;
+use kbo_core::run::floor::FreeFloor;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{Effect, FakeClock, Faults, Moment, Shape};
 
 use crate::scene::{BACKUP, Job, RESTORE, Scene, backup};

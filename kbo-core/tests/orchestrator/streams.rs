@@ -5,8 +5,8 @@ use std::time::Duration;
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RestoreRequest;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::report::{Outcome, Report};
-use kbo_core::streams::{STATE, StreamsState};
+use kbo_core::restore::streams::{STATE, StreamsState};
+use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
 use crate::scene::{Alone, Job, Scene, restoring};

@@ -1,11 +1,11 @@
 //! Runs without any fault.
 
 use kbo_core::inventory::Dataset;
-use kbo_core::machine::Phase;
 use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::{BackupRequest, RestoreRequest};
 use kbo_core::ports::node::ContainerState;
-use kbo_core::report::Outcome;
+use kbo_core::run::machine::Phase;
+use kbo_core::run::report::Outcome;
 use kbo_testing::{FakeCluster, MemoryStore, Shape};
 
 use crate::scene::{Alone, BACKUP, Job, RESTORE, SHAPES, Scene};
@@ -67,6 +67,7 @@ async fn one_dataset_alone_is_restored_alone() {
             other_cluster: false,
             previous: kbo_core::plan::Previous::UntilReady,
             kafka_only: false,
+            replaces_config: false,
         };
         let report = orchestrator
             .execute_alone(orchestrator.prepare_restore(request).await)

@@ -17,25 +17,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use ahead::Ahead;
 use bytes::Bytes;
+use classes::Archived;
+use credentials::Keys;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kbo_core::config::bucket::Bucket as Settings;
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum as Algorithm};
 use object_store::path::Path as Object;
 use object_store::{
     ClientOptions, GetOptions, GetRange, HeaderMap, HeaderValue, ObjectStore, PutMode, PutPayload, RetryConfig,
 };
-use tokio::runtime::{Builder, Runtime};
-
-use super::{Backend, Entry, Kind, Vouched};
-use crate::crypto::hash;
-use ahead::Ahead;
-use classes::Archived;
-use credentials::Keys;
 use problem::Problem;
 use role::Role;
+use tokio::runtime::{Builder, Runtime};
 use wire::{Checksum, Counts, Wire};
+
+use super::{Backend, Entry, Kind, RemoteChecksum};
+use crate::format::crypto::hash;
 
 /// How long a server is waited for that has answered before. No cluster is down meanwhile: a backup uploads after the nodes have started.
 const OUTAGE: Duration = Duration::from_secs(10 * 60);
@@ -331,7 +331,7 @@ impl Backend for Bucket {
             Err(error) => error.kind() == io::ErrorKind::InvalidData,
         };
         // A response that was cut short on its way looks like a damaged object. One with a range says how long it should be.
-        if is_doubtful && let Some(Vouched { size: size @ 1.., .. }) = self.vouched(kind, name)? {
+        if is_doubtful && let Some(RemoteChecksum { size: size @ 1.., .. }) = self.vouched(kind, name)? {
             let again = self.range(&object, 0, usize::try_from(size).map_err(io::Error::other)?)?;
             if kind != Kind::Config && is_it(&again) {
                 return Ok(again.into());
@@ -392,7 +392,7 @@ impl Backend for Bucket {
         false
     }
 
-    fn vouched(&self, kind: Kind, name: &str) -> io::Result<Option<Vouched>> {
+    fn vouched(&self, kind: Kind, name: &str) -> io::Result<Option<RemoteChecksum>> {
         let object = self.object(&kind.place(name));
         self.ask(|to| {
             let (s3, object) = (to.reading.clone(), object.clone());
@@ -403,7 +403,7 @@ impl Backend for Bucket {
                 };
                 let found = s3.get_opts(&object, options).await?;
                 let checksum = found.extensions.get::<Checksum>();
-                Ok::<_, object_store::Error>(Some(Vouched {
+                Ok::<_, object_store::Error>(Some(RemoteChecksum {
                     size: found.meta.size,
                     sha256: checksum.map(|Checksum(sha256)| *sha256),
                 }))

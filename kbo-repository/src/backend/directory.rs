@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use kbo_archive::disk::regular;
-use kbo_archive::system::linux;
+use kbo_disk::regular;
+use kbo_disk::system::linux;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::{Backend, Entry, Kind, LONGEST};
@@ -145,7 +145,7 @@ impl Backend for Directory {
             };
             file.write_all_at(&bytes[done..], done as u64)
         };
-        let write = || kbo_archive::disk::atomic::write(&path, &temp, 0o400, fill);
+        let write = || kbo_disk::atomic::write(&path, &temp, 0o400, fill);
         let file = match write() {
             // Whoever else has made the repository need not have made all folders.
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.root.is_dir() => {

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::backend::Directory;
 use crate::format::{Blob, Pack};
-use crate::losses::Lost;
+use crate::upkeep::losses::Lost;
 
 fn saver() -> (TempDir, Saver) {
     let temp = tempfile::tempdir().unwrap();

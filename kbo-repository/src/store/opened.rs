@@ -3,20 +3,21 @@
 use std::io::Cursor;
 use std::sync::Arc;
 
-use kbo_archive::Error as ArchiveError;
 use kbo_archive::topics::{Files, Opened, Watch, pass, read_index};
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
+use kbo_disk::Error as ArchiveError;
 
 use super::{Store, find, outgoing, reading};
-use crate::backups::{self, Backup, StoredAs};
+use crate::catalog::backups;
+use crate::catalog::backups::{Backup, StoredAs};
 use crate::dataset::load_tree;
 use crate::error::Error;
+use crate::format::tree::Node;
 use crate::locks::Guard;
-use crate::output::Lookahead;
+use crate::reading::output::Lookahead;
 use crate::repository::Repository;
-use crate::tree::Node;
 
 struct OpenBackup {
     repository: Arc<Repository>,

@@ -12,12 +12,13 @@ use kbo_core::ports::store::StoreError;
 use kbo_core::ports::stream::ByteSource;
 
 use super::{Store, assembling, find, reading, record};
-use crate::backups::{self, StoredAs};
+use crate::catalog::backups;
+use crate::catalog::backups::StoredAs;
 use crate::dataset::{ArchiveTree, read};
-use crate::downloads::Reader;
 use crate::error::Error;
 use crate::format::BlobKind;
-use crate::output::{Output, length_of, stored, unwritten};
+use crate::reading::downloads::Reader;
+use crate::reading::output::{Output, length_of, stored, unwritten};
 use crate::repository::Repository;
 
 impl Store {

@@ -305,7 +305,7 @@ fn a_refusal_says_what_to_do_and_nobody_waits_for_it() {
         change(&mut settings);
         let bucket = Bucket::new(&settings).waits_at_most(Duration::from_secs(1));
         let opened = Repository::open(Arc::new(bucket), &Secret::new(PASSWORD));
-        kbo_core::report::chain(&opened.err().unwrap())
+        kbo_core::run::report::chain(&opened.err().unwrap())
     };
     type Change<'a> = &'a dyn Fn(&mut Settings);
     let cases: [(Change<'_>, &str); 5] = [

@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kbo_archive::chunked::{self, MAGIC};
+use kbo_archive::format::chunked;
+use kbo_archive::format::chunked::MAGIC;
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::{Served, Transfer, export, export_to_file};
-use kbo_archive::writer::Options;
 use kbo_core::manifest::{BackupKind, FileKind, Hashed};
 use kbo_core::ports::store::{BackupStore, Place};
 use kbo_repository::{Kind, Store};

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use kbo_archive::store::Served;
 use kbo_core::ports::store::StoreError;
-use kbo_core::report::chain;
+use kbo_core::run::report::chain;
 use kbo_repository::Kind;
 
 use crate::support::{Access, Scene, backup, dev, files, id, ids, is_whole, watched};

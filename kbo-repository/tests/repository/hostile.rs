@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use kbo_archive::chunked::{Chunk, Writer, compress};
-use kbo_archive::repack::{Assembler, Item, ItemKind};
+use kbo_archive::format::chunked::{Chunk, Writer, compress};
+use kbo_archive::format::repack::{Assembler, Item, ItemKind};
 use kbo_core::manifest::{BackupKind, Sha256};
 use kbo_core::ports::store::{BackupStore, BackupWriter, StoreError, Stored};
 use kbo_core::ports::stream::{Query, Response};
@@ -89,7 +89,7 @@ async fn chunks_that_are_not_what_a_node_says_are_refused_by_name() {
     for (second, (why, offered, chunks)) in (1..).zip(cases) {
         let writer = store.begin(&id(second), BackupKind::Data).await.unwrap();
         let refused = send(&*writer, &offered, ours.len(), &chunks).await.unwrap_err();
-        let text = kbo_core::report::chain(&refused);
+        let text = kbo_core::run::report::chain(&refused);
         assert!(text.contains(ARCHIVE) && text.contains(why), "{text} instead of {why}");
         writer.abandon().await.unwrap();
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use kbo_archive::Error;
 use kbo_archive::store::Served;
 use kbo_archive::topics::{Files, Watch, look, unindexed};
+use kbo_disk::Error;
 
 use crate::support::{Scene, backup, dev, files, id};
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use kbo_archive::store::Served;
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::ports::store::{BackupStore, Listed};
 use kbo_repository::{Backend, Directory, Entry, Kind, Reading, Store};
 

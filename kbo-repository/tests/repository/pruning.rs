@@ -73,7 +73,7 @@ async fn a_prune_that_has_lost_its_lock_deletes_nothing_of_a_later_backup() {
     drop(goes_on);
     let pruned = pruned.await.unwrap();
     assert!(is_whole(&scene.store(), &id(2)).await);
-    assert!(kbo_core::report::chain(&pruned.unwrap_err()).contains("its lock has expired"));
+    assert!(kbo_core::run::report::chain(&pruned.unwrap_err()).contains("its lock has expired"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,17 +10,18 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kbo_archive::node::reuse;
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, Error, clean, kept, stage, swap, writer};
 use kbo_core::ids::{BackupId, RunId};
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, Manifest};
-use kbo_core::ports::data::reuse::{CatalogFile, Delivery, ReuseReport, ReuseRequest, Scrutiny, Selection};
+use kbo_core::ports::data::reuse::{CatalogFile, CompareMode, Delivery, ReuseReport, ReuseRequest, Selection};
 use kbo_core::ports::node::{CleanRequest, NodeErrorKind, StageRequest};
 use kbo_core::ports::store::BackupStore;
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::topics::{Assigned, Holdings, Metadata, Replica, TopicMetadata};
+use kbo_disk::Error;
+use kbo_node::data::{clean, previous_data, reuse, stage, swap, writer};
 
 use crate::support::{self, Scene, batch_of, content, dev, id, noise};
 
@@ -208,7 +209,7 @@ impl Node {
             let manifest = support::backup(&self.scene.store(), &self.scene, &dev(), self.ticks).await;
             return (id, manifest.unwrap().archives.remove(0));
         }
-        let (mut bytes, options) = (vec![], writer::Options { level: 1, threads: 1 });
+        let (mut bytes, options) = (vec![], Options { level: 1, threads: 1 });
         support::snapshot_to_seal(&run, &self.dirs);
         let report = writer::write(&run, &self.dirs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         self.clean(CleanRequest::Run(run));
@@ -242,7 +243,7 @@ impl Node {
         .await
     }
 
-    async fn compare(&self, run: &RunId, backup: &Backup, scrutiny: Scrutiny, stable: Option<i64>) -> ReuseReport {
+    async fn compare(&self, run: &RunId, backup: &Backup, scrutiny: CompareMode, stable: Option<i64>) -> ReuseReport {
         let mut request = ReuseRequest::new(run.clone(), backup.1.dirs.clone(), scrutiny);
         for line in String::from_utf8(self.fetch(backup, Some(Selection::Catalog)).await)
             .unwrap()
@@ -268,7 +269,7 @@ impl Node {
         .map(|()| sent.len())
     }
 
-    async fn restore(&mut self, backup: &Backup, scrutiny: Scrutiny) -> (RunId, usize) {
+    async fn restore(&mut self, backup: &Backup, scrutiny: CompareMode) -> (RunId, usize) {
         let run = self.run();
         let report = self.compare(&run, backup, scrutiny, Some(i64::MAX)).await;
         let sent = self.stage(&run, backup, &report).await.unwrap();
@@ -277,7 +278,7 @@ impl Node {
     }
 
     async fn repair(&self, run: &RunId, backup: &Backup) {
-        let broken = self.compare(run, backup, Scrutiny::Broken, None).await.broken;
+        let broken = self.compare(run, backup, CompareMode::Broken, None).await.broken;
         let sent = self.fetch(backup, Some(Selection::Folders(broken))).await;
         unpack(run, backup, Delivery::Repair, &self.dirs, &sent).unwrap();
     }
@@ -289,7 +290,7 @@ impl Node {
         unpack(&run, backup, Delivery::Whole, &full, &whole).unwrap();
         swap::swap(&run, &full).unwrap();
 
-        let scrutiny = [Scrutiny::Hash, Scrutiny::TrustVerified][self.draw(2) as usize];
+        let scrutiny = [CompareMode::Hash, CompareMode::TrustVerified][self.draw(2) as usize];
         let stable = [None, Some(199), Some(i64::MAX), Some(i64::MAX)][self.draw(4) as usize];
         let report = self.compare(&run, backup, scrutiny, stable).await;
         self.work();
@@ -314,7 +315,7 @@ impl Node {
                 self.clean(CleanRequest::RunKeepingUntilReady(run.clone()));
                 self.work();
                 let back = self.run();
-                kept::stage(&back, &run, &self.dirs).unwrap();
+                previous_data::stage(&back, &run, &self.dirs).unwrap();
                 swap::swap(&back, &self.dirs).unwrap();
                 self.clean(CleanRequest::Run(back));
                 "returned"
@@ -375,7 +376,7 @@ async fn a_hundred_resets_keep_the_inode_send_no_segment_and_leave_nothing() {
         let first = File::open(&path).unwrap();
         for _ in 0..100 {
             node.append(SEGMENT, 2);
-            let (run, sent) = node.restore(&backup, Scrutiny::TrustVerified).await;
+            let (run, sent) = node.restore(&backup, CompareMode::TrustVerified).await;
             node.clean(CleanRequest::Run(run));
             assert!(sent < 2000 && files(node.live()) == seeded && node.is_alone(), "{sent}");
             assert_eq!(first.metadata().unwrap().nlink(), 1);
@@ -389,7 +390,7 @@ async fn a_reset_skips_the_hash_only_of_the_very_file_that_was_verified() {
     let (backup, path) = (node.backup().await, node.live().join(SEGMENT));
     let seeded = fs::read(&path).unwrap();
     let mut finds = async |at: u64, scrutiny, is_copied: bool| {
-        for step in [Scrutiny::Hash, Scrutiny::Hash] {
+        for step in [CompareMode::Hash, CompareMode::Hash] {
             let (run, _) = node.restore(&backup, step).await;
             node.clean(CleanRequest::Run(run));
         }
@@ -410,10 +411,10 @@ async fn a_reset_skips_the_hash_only_of_the_very_file_that_was_verified() {
         node.clean(CleanRequest::Run(run));
         fs::read(&path).unwrap() == seeded
     };
-    assert!(!finds(500, Scrutiny::TrustVerified, false).await, "it was hashed");
-    assert!(finds(500, Scrutiny::Hash, false).await);
-    assert!(finds(500, Scrutiny::TrustVerified, true).await);
-    assert!(finds(200 * BATCH - 9, Scrutiny::TrustVerified, false).await);
+    assert!(!finds(500, CompareMode::TrustVerified, false).await, "it was hashed");
+    assert!(finds(500, CompareMode::Hash, false).await);
+    assert!(finds(500, CompareMode::TrustVerified, true).await);
+    assert!(finds(200 * BATCH - 9, CompareMode::TrustVerified, false).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -422,9 +423,9 @@ async fn another_link_to_a_segment_keeps_its_tail_even_if_it_is_made_after_stagi
     let (backup, seeded, other) = (node.backup().await, files(node.live()), node.scene.node("b2/link"));
     node.append(SEGMENT, 2);
     let run = node.run();
-    let estimate = node.compare(&run, &backup, Scrutiny::Estimate, Some(i64::MAX)).await;
+    let estimate = node.compare(&run, &backup, CompareMode::Estimate, Some(i64::MAX)).await;
     assert!(node.is_alone());
-    let report = node.compare(&run, &backup, Scrutiny::Hash, Some(i64::MAX)).await;
+    let report = node.compare(&run, &backup, CompareMode::Hash, Some(i64::MAX)).await;
     assert_eq!((&estimate, report.linked[&0]), (&report, 230 * BATCH));
     node.stage(&run, &backup, &report).await.unwrap();
     fs::hard_link(node.live().join(SEGMENT), &other).unwrap();
@@ -439,7 +440,7 @@ async fn an_undo_keeps_what_clients_wrote_to_a_shared_segment() {
     let (backup, path) = (node.backup().await, node.live().join(SEGMENT));
     node.append(SEGMENT, 2);
     let before = files(node.live());
-    let (run, _) = node.restore(&backup, Scrutiny::Hash).await;
+    let (run, _) = node.restore(&backup, CompareMode::Hash).await;
     node.append(SEGMENT, 3);
     open(&path)
         .set_modified(std::time::SystemTime::now() + std::time::Duration::from_secs(1))
@@ -447,7 +448,7 @@ async fn an_undo_keeps_what_clients_wrote_to_a_shared_segment() {
     swap::swap_back(&run, &node.dirs).unwrap();
     node.clean(CleanRequest::Run(run.clone()));
     assert!(files(node.live()) == before);
-    let kept = kbo_archive::partitions::displaced(&run, true, &node.dirs).unwrap();
+    let kept = kbo_node::data::partitions::displaced(&run, true, &node.dirs).unwrap();
     assert_eq!(
         Vec::from_iter(kept.into_iter().map(|one| one.lacking)),
         [Some(200..203)]
@@ -466,7 +467,7 @@ async fn a_large_archive_gives_single_partitions_and_the_files_that_differ() {
             .await;
         assert!((30_000..35_000).contains(&sent.len()), "{}", sent.len());
         fs::remove_dir_all(node.live().join("t-1")).unwrap();
-        let (_, sent) = node.restore(&backup, Scrutiny::Hash).await;
+        let (_, sent) = node.restore(&backup, CompareMode::Hash).await;
         assert!(sent < 35_000 && files(node.live()) == seeded, "{sent}");
     }
 }
@@ -478,7 +479,7 @@ async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_w
         let backup = node.backup().await;
         node.append(SEGMENT, 2);
         let before = files(node.live());
-        let (run, _) = node.restore(&backup, Scrutiny::Hash).await;
+        let (run, _) = node.restore(&backup, CompareMode::Hash).await;
         open(&node.live().join(SEGMENT)).set_len(0).unwrap();
         let error = clean::remove(&node.dirs, &CleanRequest::RunKeepingUntilReady(run.clone())).unwrap_err();
         assert_eq!(error.kind(), NodeErrorKind::Damaged);
@@ -486,13 +487,13 @@ async fn replaced_data_that_kafka_has_cut_are_repaired_before_they_are_kept_or_w
             node.repair(&run, &backup).await;
         }
         node.clean(CleanRequest::Orphans { keep: vec![] });
-        let kept = kept::list(&node.dirs).unwrap().remove(0);
+        let kept = previous_data::list(&node.dirs).unwrap().remove(0);
         assert_eq!(
             (kept.damage.is_none(), files(kept.path.as_ref()) == before),
             (is_repaired, is_repaired)
         );
         let back = node.run();
-        kept::stage(&back, &run, &node.dirs).unwrap();
+        previous_data::stage(&back, &run, &node.dirs).unwrap();
         if !is_repaired {
             assert_eq!(
                 swap::swap(&back, &node.dirs).unwrap_err().kind(),

@@ -44,7 +44,10 @@ async fn a_pack_that_does_not_arrive_fails_the_backup_although_nobody_waited_for
     let failed = backup(&scene.store_of(dev(), backend), &scene, &dev(), 1)
         .await
         .unwrap_err();
-    assert!(kbo_core::report::chain(&failed).contains("lost on the way"), "{failed}");
+    assert!(
+        kbo_core::run::report::chain(&failed).contains("lost on the way"),
+        "{failed}"
+    );
     assert!(files(&scene, "snapshots").is_empty());
     // Either pack may be sent first, and one that has arrived may be indexed. The next backup must not rely on the lost one.
     backup(&scene.store(), &scene, &dev(), 2).await.unwrap();

@@ -29,7 +29,7 @@ pub(crate) fn documented(language: &str) -> &'static str {
 /// A server with one empty bucket.
 pub(crate) struct Server {
     program: PathBuf,
-    process: Child,
+    pub process: Child,
     address: String,
     temp: TempDir,
 }

@@ -8,9 +8,9 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::manifest::BackupKind;
-use kbo_core::ports::data::reuse::Scrutiny;
+use kbo_core::ports::data::reuse::CompareMode;
 use kbo_core::ports::store::BackupStore;
 use kbo_core::ports::stream::{Query, Response};
 use serde_json::json;
@@ -152,7 +152,7 @@ fn a_segment_that_a_restore_has_truncated_in_place_is_read_whatever_was_appended
 
 #[test]
 fn after_a_restore_only_what_is_new_is_read_although_the_previous_backup_ends_alike() {
-    for scrutiny in [None, Some(Scrutiny::Hash), Some(Scrutiny::TrustVerified)] {
+    for scrutiny in [None, Some(CompareMode::Hash), Some(CompareMode::TrustVerified)] {
         let (mut broker, log) = backed_up();
         let seed = broker.now;
         for offsets in [20..21, 21..31] {
@@ -189,7 +189,7 @@ fn the_mark_of_a_restore_holds_for_no_copy_no_other_directory_and_no_lost_backup
     ];
     for change in changes {
         let (mut broker, log) = backed_up();
-        broker.restore(broker.now, Some(Scrutiny::Hash), false);
+        broker.restore(broker.now, Some(CompareMode::Hash), false);
         change(&broker, &log);
         reads_all_once(&mut broker);
     }
@@ -199,13 +199,13 @@ fn the_mark_of_a_restore_holds_for_no_copy_no_other_directory_and_no_lost_backup
 fn rot_in_a_restored_segment_is_reported_until_a_reset_has_repaired_it() {
     let (mut broker, log) = backed_up();
     let seed = broker.now;
-    broker.restore(seed, Some(Scrutiny::Hash), false);
+    broker.restore(seed, Some(CompareMode::Hash), false);
     rot(&log, 100);
     for pause in [7 * DAY, 1] {
         broker.pause = pause;
         assert!(!broker.backup().damage.is_empty());
     }
-    broker.restore(seed, Some(Scrutiny::TrustVerified), false);
+    broker.restore(seed, Some(CompareMode::TrustVerified), false);
     assert!(broker.compared().damage.is_empty());
 }
 
@@ -291,7 +291,7 @@ fn a_segment_is_read_if_retention_has_deleted_the_start_of_its_transaction() {
     assert_eq!(broker.compared().read_size, second + HEAD);
 }
 
-/// If this fails, raise `FORMAT` in kbo-archive's `node/writer/notes.rs`.
+/// If this fails, raise `FORMAT` in `kbo-node/src/data/writer/notes.rs`.
 #[test]
 fn notes_have_their_format() {
     let mut broker = Broker::new();

@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use bytes::Bytes;
-use kbo_archive::chunked::{self, Receiver};
-use kbo_archive::{DirSpec, snapshot};
 use kbo_core::ids::{BackupId, ClusterName, RunId};
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, DirRecord, Manifest};
 use kbo_core::ports::node::{CleanRequest, StageRequest};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, StoreError};
 use kbo_core::ports::stream::{Query, Response};
 use kbo_core::ports::whole::{Depth, VerifyProgress};
 use kbo_core::secret::Secret;
+use kbo_node::data::snapshot;
+use kbo_node::data::writer::chunks;
+use kbo_node::data::writer::chunks::Receiver;
 use kbo_repository::{Backend, Directory, Entry, Kind, Repository, Store};
 pub(crate) use kbo_testing::needs::left_out as skipped;
 use tempfile::TempDir;
@@ -305,8 +306,11 @@ impl io::Write for Way {
 
 impl Receiver for Way {
     fn ask(&mut self, query: Query) -> io::Result<Response> {
-        if let Query::Offer(chunks) = &query {
-            self.bytes.fetch_add(32 * chunks.len() as u64, Ordering::Relaxed);
+        match &query {
+            Query::Offer(chunks) => _ = self.bytes.fetch_add(32 * chunks.len() as u64, Ordering::Relaxed),
+            Query::Hints(_) => {}
+            // Without notes, the node reads every file.
+            _ => return Ok(Response::Nothing),
         }
         self.runtime.block_on(self.archive.ask(query)).map_err(io::Error::other)
     }
@@ -339,13 +343,13 @@ async fn send(
     let sending = tokio::task::spawn_blocking(move || {
         snapshot_to_seal(&run, &specs);
         let key = way.archive.cut().unwrap();
-        let sent = chunked::write(&run, &specs, key, 1, &mut way, &|_| {}, &|| false);
-        kbo_archive::clean::remove(&specs, &CleanRequest::Run(run)).unwrap();
+        let sent = chunks::write(&run, &specs, key, 1, &mut way, &|_| {}, &|| false);
+        kbo_node::data::clean::remove(&specs, &CleanRequest::Run(run)).unwrap();
         sent.map(|report| (report, way.archive))
     });
     let sent = sending.await.unwrap().map_err(|error| StoreError::Format {
         path: failed,
-        why: kbo_core::report::chain(&error),
+        why: kbo_core::run::report::chain(&error),
     });
     let (report, archive) = sent?;
     let stored = archive.finish().await?;
@@ -355,9 +359,9 @@ async fn send(
 
 /// The snapshot of a named backup.
 pub(crate) fn snapshot_to_seal(run: &RunId, dirs: &[DirSpec]) {
-    use kbo_core::ports::data::reuse::{ReuseRequest, Scrutiny};
+    use kbo_core::ports::data::reuse::{CompareMode, ReuseRequest};
     snapshot::take(run, dirs).unwrap();
-    kbo_archive::node::reuse::compare(&ReuseRequest::new(run.clone(), vec![], Scrutiny::Seal), dirs).unwrap();
+    kbo_node::data::reuse::compare(&ReuseRequest::new(run.clone(), vec![], CompareMode::Seal), dirs).unwrap();
 }
 
 /// Backs both brokers up: `b1` has one log dir, and `b2` is taken for one with two.
@@ -459,7 +463,7 @@ pub(crate) async fn stage(
     id: &BackupId,
     archive: ArchiveRecord,
     path: impl Fn(usize) -> PathBuf,
-) -> Result<Vec<DirSpec>, kbo_archive::Error> {
+) -> Result<Vec<DirSpec>, kbo_disk::Error> {
     let (mut source, mut sent) = (store.open_for_node(id, &archive.name).await.unwrap(), vec![]);
     while let Ok(Some(piece)) = source.next().await {
         sent.extend(piece);
@@ -483,7 +487,7 @@ pub(crate) async fn stage(
         partitions: vec![],
         changes: Default::default(),
     };
-    kbo_archive::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false)?;
+    kbo_node::data::stage::unpack(&request, &dirs, &mut &sent[..], &|_| {}, &|| false)?;
     Ok(dirs)
 }
 

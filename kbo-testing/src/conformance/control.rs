@@ -1,12 +1,12 @@
 //! Tests the contract of [`Control`].
 
 use jiff::Timestamp;
+use kbo_core::backups::last_run::RunKind;
 use kbo_core::ids::{ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::last_run::RunKind;
 use kbo_core::ports::control::{Control, StoreLock};
 use kbo_core::ports::store::StoreError;
-use kbo_core::report::Outcome;
+use kbo_core::run::journal::Entry;
+use kbo_core::run::report::Outcome;
 
 use crate::run_record;
 

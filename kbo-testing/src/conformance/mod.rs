@@ -7,7 +7,7 @@
 //! | [`data`], [`container()`], [`kafka()`], [`files()`] | yes | yes | yes | yes | yes | yes |
 //! | [`fence`] | yes | yes | yes | yes | yes | yes |
 //! | [`lease`] | yes | has none | yes | yes | yes | yes |
-//! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-transport/src/agent/tests/conforming.rs` | the same | `kbo-transport/tests/agent_process/` | the same | the same |
+//! | tests | `kbo-core/tests/orchestrator/conforming.rs` | `kbo-node/src/agent/tests/conforming.rs` | the same | `kbo-node/tests/agent_process/` | the same | the same |
 //!
 //! All suites of a node also run on a service of a real systemd and on a pod of a real Kubernetes, in `agent_process`.
 //!
@@ -36,21 +36,20 @@ mod staging;
 mod store;
 mod swapping;
 
-pub use companion::companion;
-pub use control::control;
-pub use store::store;
-
 use std::sync::Arc;
 
 use async_trait::async_trait;
-
-use super::state::Files;
+pub use companion::companion;
+pub use control::control;
 use kbo_core::agent::Host;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{
     ContainerState, Fence, NodeContainer, NodeData, NodeError, NodeFiles, NodeKafka, NodeLease, NodeTransport,
 };
+pub use store::store;
+
+use super::state::Files;
 
 /// The ports of the node under test.
 #[derive(Clone)]

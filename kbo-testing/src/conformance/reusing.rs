@@ -1,11 +1,12 @@
 //! A restore that takes a segment from the node itself.
 
+use kbo_core::inventory::Dataset::Data;
+use kbo_core::ports::data::reuse::{CatalogFile, CompareMode, Delivery, ReuseRequest};
+use kbo_core::ports::node::*;
+
 use super::Harness;
 use super::fixtures::*;
 use crate::packing::sha256;
-use kbo_core::inventory::Dataset::Data;
-use kbo_core::ports::data::reuse::{CatalogFile, Delivery, ReuseRequest, Scrutiny};
-use kbo_core::ports::node::*;
 
 const SEGMENT: &str = "orders-0/00000000000000000000.log";
 
@@ -36,7 +37,7 @@ pub(super) async fn what_matches_is_reused_and_an_undo_returns_its_tail(harness:
     harness.put(Data, &with(10)).await;
     for (run, stable_offset, linked) in [(run(40), None, 0), (run(41), Some(8), 8000)] {
         for (content, held) in [(vec![1; 8000], None), (batches(8), Some(&8000))] {
-            let mut request = ReuseRequest::new(run.clone(), rest.report.dirs.clone(), Scrutiny::Hash);
+            let mut request = ReuseRequest::new(run.clone(), rest.report.dirs.clone(), CompareMode::Hash);
             request.files = vec![CatalogFile::new(5, SEGMENT.to_owned(), vec![(8000, sha256(&content))])];
             request.files[0].stable_offset = stable_offset;
             let report = node.data.reuse(&request).await.expect("a comparison");

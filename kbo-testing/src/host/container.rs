@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use kbo_core::ids::NodeName;
+use kbo_core::ports::node::*;
 
 use super::{FakeHost, state};
 use crate::cluster::World;
 use crate::containers;
 use crate::lease::run_container;
 use crate::state::Stopping;
-use kbo_core::ids::NodeName;
-use kbo_core::ports::node::*;
 
 #[async_trait]
 impl NodeContainer for FakeHost {
@@ -49,6 +49,7 @@ impl NodeContainer for FakeHost {
                     world.check_stop(&self.name, now);
                 }
                 self.did(&mut world, "is being stopped");
+                world.stops_and_starts.push(format!("stop {}", self.name));
                 let until = now + begin_stop(&mut world, &self.name, request.timeout, now);
                 let has_controller =
                     (world.nodes.values()).any(|node| node.role.is_controller() && node.container.is_up());
@@ -87,6 +88,7 @@ impl NodeContainer for FakeHost {
             world.violate(format!("{} was started on a mixture of old and new data", self.name));
         }
         self.did(&mut world, "is started");
+        world.stops_and_starts.push(format!("start {}", self.name));
         self.node(&mut world).started_alone = self.alone.load(Ordering::Relaxed);
         self.node(&mut world).is_kept_in_memory = false;
         run_container(self.node(&mut world), now);

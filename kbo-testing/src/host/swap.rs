@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{FakeHost, state, work};
-use crate::Work;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, SwapOutcome, SwapRequest};
-use kbo_core::streams::STATE;
+use kbo_core::restore::streams::STATE;
+
+use super::{FakeHost, state, work};
+use crate::Work;
 
 impl FakeHost {
     /// Checks and prepares a swap. In mount points, this already exchanges the first entries.

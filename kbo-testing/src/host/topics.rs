@@ -2,10 +2,10 @@
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
-use kbo_core::kept::PARTITIONS_OF;
 use kbo_core::ports::node::{KeptDir, NodeError};
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
+use kbo_core::restore::replaced::PARTITIONS_OF;
 
 use super::{FakeHost, state, work};
 use crate::cluster::World;

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use kbo_core::agent::Operation as At;
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
-use kbo_core::planted::{Mistake, Planted};
+use kbo_core::planted::Planted;
+use kbo_core::run::machine::Operation;
 
 use super::scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 use crate::Shape;
@@ -36,19 +36,18 @@ impl Scenario {
     }
 
     /// The scenario in which a planted fault is sought.
-    pub fn seeking(fault: impl Into<Mistake>, seed: u64) -> Self {
+    pub fn seeking(fault: Planted, seed: u64) -> Self {
         use Planted::{BarrierByClocks, SwitchNeverFires, ThawedEarly, VoidFenceKept};
-        let fault = match fault.into() {
-            Mistake::Planted(Planted::DeadAreLeft | Planted::ControllersStopForTheDead) => {
+        match fault {
+            Planted::DeadAreLeft | Planted::ControllersStopForTheDead => {
                 // The only controller and the first broker run on.
                 let (after, job) = (900, BACKUP);
                 return Self::abandoned(seed, Shape::new(0, 1, 3), 2, &[0, 3], Some(Beside { after, job }));
             }
-            Mistake::Planted(fault) => fault,
-            Mistake::ProofIgnored | Mistake::NothingRenewed | Mistake::HeldTooLate | Mistake::ProducerIdsStay => {
+            Planted::ProofIgnored | Planted::NothingRenewed | Planted::HeldTooLate | Planted::ProducerIdsStay => {
                 return Self::proven(seed);
             }
-            Mistake::UnprovenForgotten => {
+            Planted::UnprovenForgotten => {
                 let jobs = [
                     BACKUP,
                     Job::Power(Operation::Stop),
@@ -60,26 +59,26 @@ impl Scenario {
                     ..Self::proven(seed)
                 };
             }
-            Mistake::NothingRepaired => {
+            Planted::NothingRepaired => {
                 return Self {
                     acts: [BACKUP, Job::Produce, RESTORE].map(|job| Act::quiet(job, 60)).into(),
                     ..Self::reusing(seed)
                 };
             }
-            Mistake::CompanionsRunOn | Mistake::CompanionUnawaited | Mistake::CompanionsLeftDown => {
+            Planted::CompanionsRunOn | Planted::CompanionUnawaited | Planted::CompanionsLeftDown => {
                 return Self::of_a_stack(seed);
             }
-            Mistake::StateStays | Mistake::MembersStay => {
+            Planted::StateStays | Planted::MembersStay => {
                 return Self {
                     acts: [BACKUP, RESTORE].map(|job| Act::quiet(job, 60)).into(),
                     ..Self::of_streams(seed)
                 };
             }
-            Mistake::WipedSnapshotDropped => return Self::wiping(seed),
-            Mistake::StartUnguarded => return Self::doubting(seed),
+            Planted::WipedSnapshotDropped => return Self::wiping(seed),
+            Planted::StartUnguarded => return Self::doubting(seed),
             // The fourth start is that of the broker. One controller then loses its agent too, and runs on.
-            Mistake::StartBesideRestored => return Self::abandoned(seed, Shape::new(3, 0, 1), 3, &[3], None),
-            Mistake::UndoneBehindCompanions => {
+            Planted::StartBesideRestored => return Self::abandoned(seed, Shape::new(3, 0, 1), 3, &[3], None),
+            Planted::UndoneBehindCompanions => {
                 // The third start is that of the database, so the application runs already.
                 let (who, what) = (Who::OfTheOperation, FaultKind::Interrupt);
                 let restore = Act {
@@ -92,8 +91,13 @@ impl Scenario {
                     ..Self::of(seed)
                 };
             }
-            _ => return Self::of_a_topic(seed),
-        };
+            Planted::NothingSetAside
+            | Planted::UndoKeepsNoTopic
+            | Planted::DisplacedUncompared
+            | Planted::LateRecordsDropped
+            | Planted::RetentionStaysOff => return Self::of_a_topic(seed),
+            _ => {}
+        }
         let scenario = Self::of(seed);
         if matches!(fault, BarrierByClocks | SwitchNeverFires | ThawedEarly | VoidFenceKept) {
             return scenario.instantly();

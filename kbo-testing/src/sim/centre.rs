@@ -4,18 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-use serde_json::json;
-
-use super::deploying;
-use super::link::Link;
-use super::scenario::{Job, StoreFault};
-use super::stage::{Centre, Side, Stage, locked};
-use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
-use kbo_core::cancel::Urgency;
+use kbo_core::backups::retention::Condition;
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Cluster, Dataset, Node};
-use kbo_core::machine::Operation;
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::orchestrator::{
     BackupRequest, CreateRequest, Formatting, Orchestrator, Prepared, Recovered, RestoreRequest, RotationRequest,
@@ -26,8 +18,16 @@ use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::monitor::{Monitor, MonitorEvent, Silent};
 use kbo_core::ports::node::NodeTransport;
 use kbo_core::ports::store::{Pin, StoreError, StoreLock};
-use kbo_core::report::{Outcome, Report, not_back};
-use kbo_core::retention::Condition;
+use kbo_core::run::cancel::Urgency;
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::{Outcome, Report, not_back};
+use serde_json::json;
+
+use super::deploying;
+use super::link::Link;
+use super::scenario::{Job, StoreFault};
+use super::stage::{Centre, Side, Stage, locked};
+use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
 
 /// The result of a command.
 #[derive(Clone)]
@@ -242,6 +242,7 @@ async fn ordered(orchestrator: &Orchestrator, job: Job, lock: Under<'_>) -> Ende
                     true => Previous::Keep,
                     false => Previous::UntilReady,
                 },
+                replaces_config: false,
             };
             run(
                 orchestrator,

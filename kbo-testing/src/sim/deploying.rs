@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::centre::Ended;
-use super::stage::Stage;
-use crate::sha256;
 use kbo_core::deploy::{Deployment, Target};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::ports::files::NewFile;
-use kbo_core::report::Outcome;
+use kbo_core::run::report::Outcome;
+
+use super::centre::Ended;
+use super::stage::Stage;
+use crate::sha256;
 
 const DIR: &str = "/certs";
 const NAME: &str = "keystore.p12";

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kbo_core::agent::Operation as Asked;
-use kbo_core::machine::Operation;
 use kbo_core::manifest::BackupKind;
+use kbo_core::run::machine::Operation;
 
 use super::scenario::{Act, Beside, Fault, FaultKind, Job, StoreFault, When, Who};
 use crate::Shape;

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kbo_core::ids::{BackupId, NodeName};
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::BackupKind;
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::Outcome;
+
 use super::centre::Ended;
 use super::deploying::{self, Stores};
 use super::scenario::{Act, Job};
 use super::stage::Stage;
 use crate::{FakeCluster, Files, MemoryStore, containers, packing};
-use kbo_core::ids::{BackupId, NodeName};
-use kbo_core::inventory::Dataset;
-use kbo_core::machine::Operation;
-use kbo_core::manifest::BackupKind;
-use kbo_core::report::Outcome;
 
 /// What kbo says of a container that somebody else may have stopped.
 const STARTS_ANYWAY: &str = "starts it anyway";

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, oneshot};
-
-use super::shelf::MemoryShelf;
-use super::stage::Stage;
-use crate::FakeHost;
 use kbo_core::agent::{Agent, AgentTimes, Leases, Standing};
 use kbo_core::ids::NodeName;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use super::shelf::MemoryLeaseStore;
+use super::stage::Stage;
+use crate::FakeHost;
 
 /// The agent of a simulated node: the real code with an in-memory node.
 pub(super) type SimAgent = Agent<FakeHost>;
@@ -183,7 +183,7 @@ async fn serve(
     opened: oneshot::Sender<Result<(), NodeError>>,
 ) {
     let clock = Arc::new(stage.clock());
-    let shelf = MemoryShelf::new(stage.board(&node), stage.cluster.clone(), node.clone());
+    let shelf = MemoryLeaseStore::new(stage.board(&node), stage.cluster.clone(), node.clone());
     let holder = stage.new_holder();
     let leases = Leases::new(Box::new(shelf), holder.clone(), clock.clone());
     let host = stage.host(&node, holder);

@@ -8,18 +8,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tokio::sync::{Mutex, mpsc, oneshot};
-
-use super::line::{Connection, Job, Lost, SimAgent, lost};
-use super::stage::{Fate, Stage};
 use kbo_core::agent::{Operation, Standing};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::clock::Clock;
+use kbo_core::ports::data::reuse::{ReuseReport, ReuseRequest};
 use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
-use kbo_core::ports::operations::Extension;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+use super::line::{Connection, Job, Lost, SimAgent, lost};
+use super::stage::{Fate, Stage};
 
 /// The action of an agent for a call.
 type Deed<T> = Arc<
@@ -152,21 +153,8 @@ macro_rules! asks {
     }};
 }
 
-impl Link {
-    /// Counts as an operation that is repeated as it is.
-    async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
-        if E::REPEATABLE {
-            asks!(self, Kafka, None, |agent, request| agent.extension(&request)).await
-        } else {
-            asks!(self, Files, None, |agent, request| agent.extension(&request)).await
-        }
-    }
-}
-
 #[async_trait]
 impl Fence for Link {
-    kbo_core::forward_extensions!(Fence);
-
     async fn fence(&self, request: &FenceRequest) -> Result<FenceReport, NodeError> {
         asks!(self, Fence, Some(request.run()), |agent, request| agent.fence(&request)).await
     }
@@ -180,7 +168,9 @@ impl Named for Link {
 
 #[async_trait]
 impl NodeData for Link {
-    kbo_core::forward_extensions!(NodeData);
+    async fn reuse(&self, request: &ReuseRequest) -> Result<ReuseReport, NodeError> {
+        asks!(self, Reuse, None, |agent, request| agent.reuse(&request)).await
+    }
 
     async fn facts(&self, request: &FactsRequest) -> Result<NodeFacts, NodeError> {
         asks!(self, Facts, None, |agent, request| agent.facts(&request)).await
@@ -327,7 +317,10 @@ impl Drop for UnansweredStop<'_> {
 
 #[async_trait]
 impl NodeContainer for Link {
-    kbo_core::forward_extensions!(NodeContainer);
+    async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError> {
+        // Faults that aim at the questions of a start hit this one too.
+        asks!(self, Kafka, None, |agent, request| agent.probe(&request)).await
+    }
 
     async fn look(&self) -> Result<ContainerNow, NodeError> {
         asks!(self, Look, None, |agent| agent.node.look()).await
@@ -353,7 +346,10 @@ impl NodeContainer for Link {
 
 #[async_trait]
 impl NodeKafka for Link {
-    kbo_core::forward_extensions!(NodeKafka);
+    async fn serving(&self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
+        // Faults that aim at the questions of a start hit this one too.
+        asks!(self, Kafka, None, |agent, request| agent.serving(&request)).await
+    }
 
     async fn kafka(&self, question: KafkaQuestion) -> Result<KafkaAnswer, NodeError> {
         asks!(self, Kafka, None, |agent, question| agent.node.kafka(question)).await
@@ -381,8 +377,6 @@ impl NodeKafka for Link {
 
 #[async_trait]
 impl NodeFiles for Link {
-    kbo_core::forward_extensions!(NodeFiles);
-
     async fn files(&self, request: &FilesRequest) -> Result<FilesReport, NodeError> {
         asks!(self, Files, None, |agent, request| agent.node.files(&request)).await
     }
@@ -458,7 +452,7 @@ fn arriving(chunk: Bytes, flips_bit: bool) -> Bytes {
 fn stream_failed(error: StreamError) -> NodeError {
     match error {
         StreamError::Interrupted => NodeError::new(NodeErrorKind::Interrupted, "interrupted"),
-        error => NodeError::new(NodeErrorKind::Io, kbo_core::report::chain(&error)),
+        error => NodeError::new(NodeErrorKind::Io, kbo_core::run::report::chain(&error)),
     }
 }
 

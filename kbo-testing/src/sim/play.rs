@@ -3,6 +3,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kbo_core::backups::retention::{Policies, Policy};
+use kbo_core::manifest::BackupKind;
+use kbo_core::ports::clock::Clock;
+use kbo_core::ports::node::ContainerState;
+use kbo_core::run::cancel::Cancel;
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::Outcome;
 use tokio::sync::oneshot;
 
 use super::centre::{self, Ended};
@@ -14,13 +21,6 @@ use super::stage::{CENTRES, Centre, Side, Stage};
 use super::topic::Ledger;
 use super::window::Running;
 use crate::{FakeCluster, MemoryStore};
-use kbo_core::cancel::Cancel;
-use kbo_core::machine::Operation;
-use kbo_core::manifest::BackupKind;
-use kbo_core::ports::clock::Clock;
-use kbo_core::ports::node::ContainerState;
-use kbo_core::report::Outcome;
-use kbo_core::retention::{Policies, Policy};
 
 /// The result of a play.
 #[derive(Debug)]

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use kbo_core::agent::Operation as Asked;
+use kbo_core::manifest::BackupKind;
+use kbo_core::plan::Mode;
+use kbo_core::run::machine::Operation;
+
 use super::draws::{act, between_operations, shape, with_what_it_needs};
 use super::topic::{Mishap, SingleTopic};
 use crate::Shape;
-use kbo_core::agent::Operation as Asked;
-use kbo_core::machine::Operation;
-use kbo_core::manifest::BackupKind;
-use kbo_core::plan::Mode;
 
 /// A scenario for one play.
 #[derive(Debug, Clone)]

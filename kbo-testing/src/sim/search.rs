@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use kbo_core::planted::{self, Planted};
+
 use super::play::{breaks, play, shrink};
 use super::scenario::Scenario;
-use kbo_core::planted::{self, Mistake};
 
 /// A seed that violates an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +35,7 @@ impl FailingSeed {
 }
 
 /// The seed that finds a planted fault, according to testdata/planted-seeds.txt.
-pub fn recorded_seed(fault: Mistake) -> Option<u64> {
+pub fn recorded_seed(fault: Planted) -> Option<u64> {
     let document = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/planted-seeds.txt")).ok()?;
     let (_, row) = document.split_once(&format!("\n| {} | ", fault.what()))?;
     row.split_once(' ')?.0.parse().ok()
@@ -45,7 +46,7 @@ pub fn recorded_seed(fault: Mistake) -> Option<u64> {
 pub fn search(
     seeds: Range<u64>,
     scenario: impl Fn(u64) -> Scenario + Sync,
-    fault: Option<Mistake>,
+    fault: Option<Planted>,
     enough: usize,
     told: impl Fn(&FailingSeed) + Sync,
 ) -> Vec<FailingSeed> {
@@ -53,7 +54,7 @@ pub fn search(
     let all = Mutex::new(BTreeSet::new());
     let found = || all.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
-        planted::plant_mistake(fault);
+        planted::plant(fault);
         // A seed that has been taken is played to its end, so none below a failing one is left out.
         while found().len() < enough {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -66,7 +67,7 @@ pub fn search(
                 found().insert(one);
             }
         }
-        planted::plant_mistake(None);
+        planted::plant(None);
     };
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));

@@ -1,7 +1,7 @@
 //! What must hold of proofs, holds and producer ids.
 
-use kbo_core::machine::Operation;
-use kbo_core::report::Report;
+use kbo_core::run::machine::Operation;
+use kbo_core::run::report::Report;
 
 use super::scenario::{Act, Job};
 use super::stage::Stage;

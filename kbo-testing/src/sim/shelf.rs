@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::FakeCluster;
-use kbo_core::agent::{Duty, LeaseName, Shelf, State};
+use kbo_core::agent::{LeaseName, LeaseStore, PendingUndo, State};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
+use crate::FakeCluster;
+
 /// The content of a file, independent of its current name.
-type Content = Mutex<Option<Duty>>;
+type Content = Mutex<Option<PendingUndo>>;
 
 /// A file under its name. Its lock exists as long as the agent that created it.
 #[derive(Debug)]
@@ -55,7 +56,9 @@ impl Seat {
             let duty = lying.content.lock().unwrap_or_else(PoisonError::into_inner);
             match slip.holder == self.holder {
                 true => has_seized = true,
-                false => is_anothers |= lying.lock.strong_count() > 0 && duty.as_ref().is_some_and(Duty::is_grave),
+                false => {
+                    is_anothers |= lying.lock.strong_count() > 0 && duty.as_ref().is_some_and(PendingUndo::is_grave)
+                }
             }
         }
         match is_anothers {
@@ -66,7 +69,7 @@ impl Seat {
 }
 
 /// An agent's access to the disk.
-pub(super) struct MemoryShelf {
+pub(super) struct MemoryLeaseStore {
     board: Board,
     cluster: FakeCluster,
     node: NodeName,
@@ -74,7 +77,7 @@ pub(super) struct MemoryShelf {
     mine: BTreeMap<RunId, (Arc<Content>, Arc<()>)>,
 }
 
-impl MemoryShelf {
+impl MemoryLeaseStore {
     pub(super) fn new(board: Board, cluster: FakeCluster, node: NodeName) -> Self {
         Self {
             board,
@@ -102,12 +105,12 @@ impl MemoryShelf {
     }
 }
 
-impl Shelf for MemoryShelf {
+impl LeaseStore for MemoryLeaseStore {
     fn list(&self) -> Result<Vec<LeaseName>, NodeError> {
         Ok(self.remaining().keys().cloned().collect())
     }
 
-    fn put(&mut self, slip: &LeaseName, duty: &Duty) -> Result<bool, NodeError> {
+    fn put(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<bool, NodeError> {
         self.room()?;
         let lock = Arc::new(());
         let content = Arc::new(Mutex::new(Some(duty.clone())));
@@ -120,7 +123,7 @@ impl Shelf for MemoryShelf {
         Ok(true)
     }
 
-    fn append(&mut self, slip: &LeaseName, duty: &Duty) -> Result<(), NodeError> {
+    fn append(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<(), NodeError> {
         self.room()?;
         if let Some((content, _)) = self.mine.get(&slip.run) {
             *content.lock().unwrap_or_else(PoisonError::into_inner) = Some(duty.clone());
@@ -137,7 +140,7 @@ impl Shelf for MemoryShelf {
         Ok(true)
     }
 
-    fn read(&self, slip: &LeaseName) -> Result<Option<Duty>, NodeError> {
+    fn read(&self, slip: &LeaseName) -> Result<Option<PendingUndo>, NodeError> {
         match self.board.lying().get(slip) {
             Some(lying) => Ok(lying.content.lock().unwrap_or_else(PoisonError::into_inner).clone()),
             None => Err(NodeError::new(NodeErrorKind::Io, "the lease is gone")),
@@ -171,10 +174,11 @@ impl Shelf for MemoryShelf {
 mod tests {
     use std::time::Duration;
 
-    use super::*;
-    use crate::Shape;
     use kbo_core::agent::{Claimant, Leases, Taken};
     use kbo_core::ports::node::Owner;
+
+    use super::*;
+    use crate::Shape;
 
     fn owner(store: &str) -> Owner {
         Owner {
@@ -189,7 +193,7 @@ mod tests {
         let cluster = FakeCluster::new(Shape::SINGLE);
         let board = Board::default();
         let leases = |holder: &str, store: &str| {
-            let shelf = MemoryShelf::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
+            let shelf = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
             let mut leases = Leases::new(Box::new(shelf), holder.to_owned(), Arc::new(cluster.clock().clone()));
             leases.set_owner(owner(store));
             leases
@@ -215,7 +219,7 @@ mod tests {
         let cluster = FakeCluster::new(Shape::SINGLE);
         let board = Board::default();
         let leases = |holder: &str| {
-            let shelf = MemoryShelf::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
+            let shelf = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
             Leases::new(Box::new(shelf), holder.to_owned(), Arc::new(cluster.clock().clone()))
         };
         let run: RunId = "20261122T030000Z".parse().unwrap();

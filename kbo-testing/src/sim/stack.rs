@@ -1,6 +1,6 @@
 //! Scenarios with companions, with services, and with pods.
 
-use kbo_core::machine::Operation;
+use kbo_core::run::machine::Operation;
 
 use super::scenario::{FaultKind, Job, Scenario};
 

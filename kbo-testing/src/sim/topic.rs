@@ -6,8 +6,8 @@ use kbo_core::inventory::Dataset;
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::TopicRestoreRequest;
 use kbo_core::ports::topics::Shape;
-use kbo_core::report::Outcome;
-use kbo_core::topics::{Assigned, Committed, Cut, Held, Partition, Picture, Replica};
+use kbo_core::run::report::Outcome;
+use kbo_core::topics::{Assigned, ClusterContents, Committed, Cut, Held, Partition, Replica};
 
 use super::centre::Ended;
 use super::scenario::Job;
@@ -77,7 +77,7 @@ fn at(offset: i64) -> Vec<Committed> {
     }]
 }
 
-fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> Picture {
+fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> ClusterContents {
     let partition = |(partition, brokers): (i32, &Vec<i32>)| {
         let assigned = Assigned {
             replicas: brokers.clone(),
@@ -100,10 +100,10 @@ fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> Picture {
         config: shape.config.clone(),
         partitions: (0..).zip(&shape.replicas).map(partition).collect(),
     };
-    Picture {
+    ClusterContents {
         topics: [(TOPIC.to_owned(), topic)].into(),
         groups: [(GROUP.to_owned(), at(offset))].into(),
-        ..Picture::default()
+        ..ClusterContents::default()
     }
 }
 

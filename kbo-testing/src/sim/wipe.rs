@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use kbo_core::agent::Operation as At;
 use kbo_core::inventory::Dataset;
-use kbo_core::machine::{Mode, Operation};
 use kbo_core::manifest::BackupKind;
-use kbo_core::report::Outcome;
+use kbo_core::run::machine::{Mode, Operation};
+use kbo_core::run::report::Outcome;
 
 use super::invariants::{Content, is_whole};
 use super::scenario::{Act, Fault, FaultKind, Job, Scenario, When, Who};

@@ -3,14 +3,14 @@
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
-use kbo_core::hold::Restores;
+use kbo_core::backups::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::backups::lineage::Acceptance;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
-use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
+use kbo_core::restore::hold::Restores;
+use kbo_core::run::journal::Entry;
 
 use super::MemoryStore;
 

@@ -1,4 +1,4 @@
-//! What a fake node does with the files of single partitions. It follows `kbo-archive/src/node/partitions/`.
+//! What a fake node does with the files of single partitions. It follows `kbo-node/src/data/partitions/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kbo_core::agent::Operation;
-use kbo_core::machine::Operation::Stop;
+use kbo_core::run::machine::Operation::Stop;
 use kbo_testing::Shape;
 use kbo_testing::sim::FaultKind::{AgentsKilled, Away, CentreDies, CentreFrozen, EngineRestarts, Interrupt, Reboot};
 use kbo_testing::sim::{Fault, FaultKind, Job, When, Who, play};

@@ -1,6 +1,5 @@
 //! The centre's end of the pipe: a node behind a carrier.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,20 +7,19 @@ use bytes::Bytes;
 use kbo_core::agent::Standing;
 use kbo_core::ids::NodeName;
 use kbo_core::ports::node::*;
-use kbo_core::ports::operations::Extension;
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::text::counted;
-use serde::Serialize;
 use tokio::sync::Mutex;
 
 use super::connection::Connection;
+use super::keep_alive::KeepAlive;
 use super::limits::ClientLimits;
 use super::proto::{Frame, Parts, Progress, ProtoError, Reply, Request, decode, encode};
 use super::slot::Slot;
-use super::tender::Tender;
+use super::spec::{NodeSpec, ProgressSink};
 use super::wire::send_data;
 use crate::carriers::Carrier;
-use crate::node::{NodeSpec, ProgressSink, Systemctl};
+use crate::systemd::systemctl::Systemctl;
 
 /// A node behind a carrier.
 ///
@@ -39,7 +37,7 @@ pub struct RemoteNode<C> {
     /// The local systemd that runs the node's container, if the agent has no access to it.
     systemd: Option<Systemctl>,
     slot: Arc<Mutex<Slot>>,
-    tender: OnceLock<Tender>,
+    tender: OnceLock<KeepAlive>,
     /// A second connection, for requests that cannot wait while the first one transfers an archive. It belongs to no
     /// run and holds no lease.
     beside: Arc<Mutex<Option<Connection>>>,
@@ -112,7 +110,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         if slot.standing.bound.is_some() {
             self.tender.get_or_init(|| {
                 let (slot, carrier) = (Arc::clone(&self.slot), Arc::clone(&self.carrier));
-                Tender::new(slot, carrier, self.spec.clone(), self.limits.clone())
+                KeepAlive::new(slot, carrier, self.spec.clone(), self.limits.clone())
             });
         }
     }
@@ -125,7 +123,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
             Request::Files(files) => files.0.check()?,
             _ => {}
         }
-        let mut reply = self.call_as(&request, &request, request.may_be_repeated()).await?;
+        let mut reply = self.send_request(&request).await?;
         match (&request, &mut reply) {
             (Request::EndLease(_), Reply::Done) => self.slot.lock().await.leased = None,
             (Request::Facts(_), Reply::Facts(facts)) => {
@@ -136,14 +134,6 @@ impl<C: Carrier + 'static> RemoteNode<C> {
             _ => {}
         }
         Ok(reply)
-    }
-
-    pub(super) async fn extension<E: Extension>(&self, request: &E) -> Result<E::Reply, NodeError> {
-        let message = BTreeMap::from([(E::NAME, request)]);
-        match self.call_as(&Request::Look, &message, E::REPEATABLE).await? {
-            Reply::Kafka(KafkaAnswer::Topics(text)) => decode(text.as_bytes()).map_err(violation),
-            _ => Err(violation(WRONG_REPLY)),
-        }
     }
 
     pub(super) async fn pass_archive(
@@ -177,13 +167,9 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         released
     }
 
-    /// Sends `message`, which concerns the lease as `request` does.
-    async fn call_as(
-        &self,
-        request: &Request,
-        message: &(impl Serialize + Sync),
-        mut repeat: bool,
-    ) -> Result<Reply, NodeError> {
+    /// Sends a request, and once more over a new connection if that is safe.
+    async fn send_request(&self, request: &Request) -> Result<Reply, NodeError> {
+        let mut repeat = request.may_be_repeated();
         let mut slot = self.slot.lock().await;
         slot.before(request);
         loop {
@@ -197,7 +183,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                 // the lease then.
                 slot.standing.lets_go();
             }
-            match self.exchange(&mut connection, message).await {
+            match self.exchange(&mut connection, request).await {
                 Ok(reply) => {
                     slot.connection = Some(connection);
                     if let Reply::Claim(report) = &reply {
@@ -295,7 +281,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         }
     }
 
-    async fn exchange(&self, connection: &mut Connection, request: &(impl Serialize + Sync)) -> Result<Reply, Failed> {
+    async fn exchange(&self, connection: &mut Connection, request: &Request) -> Result<Reply, Failed> {
         connection.send(Frame::Request(encode(request)?)).await?;
         self.reply(connection).await
     }
@@ -394,7 +380,7 @@ impl<C: Carrier + 'static> RemoteNode<C> {
                 }
                 // An agent that has been told to stop waits for no answer.
                 Frame::Query(_) if refused.is_some() => {}
-                Frame::Query(json) => match sink.inquire(decode(&json)?).await {
+                Frame::Query(json) => match sink.ask(decode(&json)?).await {
                     Ok(response) => connection.send(Frame::Response(encode(&response)?)).await?,
                     Err(error) => {
                         refused = Some(error);
@@ -503,9 +489,7 @@ enum Watched<T> {
 }
 
 fn finish(json: &[u8], parts: Parts) -> Result<Reply, Failed> {
-    let mut reply = decode::<Result<Reply, NodeError>>(json)?.map_err(Failed::There)?;
-    parts.complete_reply(&mut reply);
-    Ok(reply)
+    parts.finish(json)?.map_err(Failed::There)
 }
 
 fn stream_failed(what: &str, error: StreamError) -> NodeError {

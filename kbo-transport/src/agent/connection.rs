@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::limits::ClientLimits;
 use super::proto::{Frame, Hello, MAGIC, Open, ProtoError, Reply, decode, encode};
+use super::spec::NodeSpec;
 use super::wire::{Inbox, Outbox, read_frame, spawn_reader, spawn_writer};
 use crate::carriers::{AgentPipe, Carrier};
-use crate::node::NodeSpec;
 
 /// Maximum number of bytes shown of an answer that is not from an agent.
 const SHOWN: usize = 200;

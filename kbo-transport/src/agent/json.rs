@@ -12,13 +12,17 @@ use super::proto::{MAX_MESSAGE, ProtoError};
 /// # Errors
 /// Fails if the message is longer than a frame may be.
 pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, ProtoError> {
+    encode_within(message, MAX_MESSAGE)
+}
+
+pub(super) fn encode_within<T: Serialize>(message: &T, limit: usize) -> Result<Bytes, ProtoError> {
     // Allocate the full size at once, because a growing buffer leaves copies behind. The buffer is wiped after sending,
     // since a message may contain keys.
     let mut length = Length(0);
     serde_json::to_writer(&mut length, message).map_err(unencodable)?;
     let mut json = Zeroizing::new(Vec::with_capacity(length.0));
     serde_json::to_writer(&mut *json, message).map_err(unencodable)?;
-    ProtoError::unless_within(0, json.len(), MAX_MESSAGE)?;
+    ProtoError::unless_within(0, json.len(), limit)?;
     Ok(Bytes::from_owner(json))
 }
 
@@ -57,6 +61,6 @@ pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, ProtoError> {
     serde_json::from_slice(json).map_err(|error| ProtoError::Message(format!("{:?} error", error.classify())))
 }
 
-pub(super) fn unencodable(error: serde_json::Error) -> ProtoError {
+fn unencodable(error: serde_json::Error) -> ProtoError {
     ProtoError::Message(error.to_string())
 }

@@ -1,21 +1,18 @@
 //! The messages, the client's ports and the agent's dispatch, as they follow from the table in [`kbo_core::ports::operations`]. Adding an
 //! operation changes nothing here.
 
-use bytes::Bytes;
-use kbo_core::agent::{Agent, Operation};
+use kbo_core::agent::{Agent, Host, Operation};
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
+use kbo_core::ports::data::reuse::{ReuseReport, ReuseRequest};
 use kbo_core::ports::node::*;
+use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey};
 use serde::{Deserialize, Serialize};
 
 use super::client::{RemoteNode, WRONG_REPLY, violation};
 use super::files::Files;
-use super::proto::{ProtoError, decode_and_wipe};
-#[cfg(target_os = "linux")]
-use super::serve::Session;
 use crate::carriers::Carrier;
-use crate::node::LocalNode;
 
 /// Puts the result of an operation into a variant of [`Reply`].
 macro_rules! into_reply {
@@ -54,7 +51,6 @@ macro_rules! protocol {
             $Op:ident $(($Sent:ty))? -> $Reply:ident $(($Received:ty))?, agent $(.$server:ident)+($($passed:expr)?)
         })*
         $(custom fn $custom:ident($($custom_arg:ident: $CustomArg:ty),*) -> $CustomOut:ty = $handler:ident;)*
-        $(extension $extension:ident($Extension:ty);)*
     })*) => {
         /// A request for an operation. Corresponds to the methods of the port.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -69,7 +65,7 @@ macro_rules! protocol {
             Stage(StageRequest),
         }
 
-        /// The result of an operation. Long lists are sent in [`Part`](super::proto::Part)s before the reply and are empty in it.
+        /// The result of an operation.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Reply {
@@ -93,22 +89,15 @@ macro_rules! protocol {
             }
 
             /// Performs an operation without bulk data.
-            pub(super) async fn perform(self, agent: &mut Agent<LocalNode>) -> Result<Reply, NodeError> {
+            ///
+            /// # Errors
+            /// Those of the operation.
+            pub async fn perform<H: Host>(self, agent: &mut Agent<H>) -> Result<Reply, NodeError> {
                 match self {
                     $($(Request::$Op $(($arg))? => into_reply!($Reply, agent $(.$server)+($($passed)?).await),)*)*
                     _ => Err(NodeError::new(NodeErrorKind::Agent, "this operation needs a stream")),
                 }
             }
-        }
-
-        /// Answers the payload of a request frame. Extensions are told by their key: an untagged enum would leave copies of secrets
-        /// in memory.
-#[cfg(target_os = "linux")]
-        pub(super) async fn dispatch(session: &mut Session, json: Bytes) -> Result<(), ProtoError> {
-            $($(if json.starts_with(concat!("{\"", stringify!($extension), "\":").as_bytes()) {
-                return session.extension::<$Extension>(decode_and_wipe(json)?).await;
-            })*)*
-            session.answer(decode_and_wipe(json)?).await
         }
 
         $(#[async_trait::async_trait]
@@ -120,7 +109,6 @@ macro_rules! protocol {
             $(async fn $custom(&self $(, $custom_arg: $CustomArg)*) -> Result<$CustomOut, NodeError> {
                 self.$handler($($custom_arg),*).await
             })*
-            kbo_core::forward_extensions!($Port);
         })*
     };
 }

@@ -3,19 +3,17 @@
 //! A frame consists of the payload's length as big-endian `u32`, a type byte, and the payload. Messages are JSON,
 //! because the ports' types use serde features (flattened and tagged enums) that formats without field names do not
 //! support. Bulk data are sent unencoded.
-//!
-//! An `extension` of [`kbo_core::ports::operations`] travels as `{"METHOD": REQUEST}`. Its answer travels as JSON in the text of
-//! `KafkaAnswer::Topics`, which may have any length.
 
 mod open;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use kbo_core::ids::RunId;
 use kbo_core::ports::node::*;
 use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
 
 pub use self::open::Open;
-use super::json::unencodable;
+use super::json::encode_within;
 pub use super::json::{decode, decode_and_wipe, encode};
 pub use super::operations::{Reply, Request};
 
@@ -32,7 +30,7 @@ pub const MAX_MESSAGE: usize = 4 << 20;
 /// Maximum payload of a data frame, in bytes.
 pub const MAX_DATA: usize = 1 << 20;
 
-/// Size of the JSON, in bytes, after which a list continues in another [`Frame::Part`].
+/// Size of the JSON, in bytes, after which a reply continues in another frame.
 const PART_SIZE: usize = 256 << 10;
 
 /// Maximum size of all parts of one message, in bytes. This is sufficient for several hundred thousand partitions.
@@ -97,7 +95,7 @@ frames! {
     2 "open" Open(json <= MAX_MESSAGE),
     /// Client: an operation. A [`Request`].
     3 "request" Request(json <= MAX_MESSAGE),
-    /// Agent: some entries of a list in the reply that follows. A [`Part`].
+    /// Agent: the next bytes of a long reply, which ends with a [`Frame::Reply`].
     4 "part" Part(json <= MAX_MESSAGE),
     /// Both: a piece of an archive.
     5 "data" Data(bytes <= MAX_DATA),
@@ -115,9 +113,9 @@ frames! {
     11 "reply" Reply(json <= MAX_MESSAGE),
     /// Client: nothing has to be undone, and the agent may exit. The agent replies.
     12 "goodbye" Goodbye,
-    /// Agent: a question about the archive that it cuts, an [`Inquiry`](kbo_core::ports::query::Inquiry). It waits for the answer.
+    /// Agent: a question about the archive that it cuts, a [`Query`](kbo_core::ports::stream::Query). It waits for the answer.
     13 "query" Query(json <= MAX_MESSAGE),
-    /// Client: the [`Answer`](kbo_core::ports::query::Answer).
+    /// Client: the [`Response`](kbo_core::ports::stream::Response).
     14 "response" Response(json <= MAX_MESSAGE),
 }
 
@@ -229,20 +227,6 @@ impl Request {
     }
 }
 
-/// Some entries of a list in the reply that follows.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Part {
-    /// For `ArchiveReport::damage`
-    Damage(Vec<String>),
-    /// For `KafkaAnswer::Partitions`
-    Partitions(Vec<PartitionState>),
-    /// For `NodeFacts::topics`
-    Topics(Vec<(String, TopicSetup)>),
-    /// For `KafkaAnswer::Topics`, to be joined
-    Index(Vec<String>),
-}
-
 /// Progress of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
@@ -254,13 +238,10 @@ pub struct Progress {
     pub total: u64,
 }
 
-/// Collects the parts that precede a reply.
-#[derive(Debug, Default)]
+/// Collects the parts that precede a reply. A reply may contain secrets, so they are wiped.
+#[derive(Default)]
 pub struct Parts {
-    damage: Vec<String>,
-    partitions: Vec<PartitionState>,
-    topics: Vec<(String, TopicSetup)>,
-    index: String,
+    parts: Vec<Zeroizing<Vec<u8>>>,
     bytes: usize,
 }
 
@@ -268,89 +249,39 @@ impl Parts {
     /// Adds a part.
     ///
     /// # Errors
-    /// Fails if the part cannot be parsed, or if the total size exceeds [`MAX_PARTS`].
+    /// Fails if the total size exceeds [`MAX_PARTS`].
     pub fn add(&mut self, payload: &[u8]) -> Result<(), ProtoError> {
-        self.bytes += payload.len();
+        // Even an empty part takes memory.
+        self.bytes += payload.len().max(PART_SIZE);
         ProtoError::unless_within(4, self.bytes, MAX_PARTS)?;
-        match decode(payload)? {
-            Part::Damage(mut some) => self.damage.append(&mut some),
-            Part::Partitions(mut some) => self.partitions.append(&mut some),
-            Part::Topics(mut some) => self.topics.append(&mut some),
-            Part::Index(some) => self.index.extend(some),
-        }
+        self.parts.push(Zeroizing::new(payload.to_vec()));
         Ok(())
     }
 
-    /// Inserts the collected lists into their reply.
-    pub fn complete_reply(self, reply: &mut Reply) {
-        match reply {
-            Reply::Archive(report) => report.damage = self.damage,
-            Reply::Kafka(KafkaAnswer::Partitions(partitions)) => *partitions = self.partitions,
-            Reply::Kafka(KafkaAnswer::Topics(index)) => *index = self.index,
-            Reply::Facts(facts) => {
-                if let Some(Ok(settings)) = &mut facts.topics {
-                    settings.topics = self.topics;
-                }
-            }
-            _ => {}
+    /// Decodes the reply that ends with this payload.
+    ///
+    /// # Errors
+    /// Fails if the parts and the payload together are no reply.
+    pub fn finish(self, last: &[u8]) -> Result<Result<Reply, NodeError>, ProtoError> {
+        let mut json = Zeroizing::new(Vec::with_capacity(self.bytes + last.len()));
+        for part in self.parts {
+            json.extend_from_slice(&part);
         }
+        json.extend_from_slice(last);
+        decode(&json)
     }
 }
-
-/// A long text is sent in pieces of this many bytes.
-const PIECE: usize = 64 << 10;
 
 /// Splits a reply into frames.
 ///
 /// # Errors
-/// Fails if a message is still too long.
-pub fn reply_frames(mut reply: Result<Reply, NodeError>) -> Result<Vec<Frame>, ProtoError> {
+/// Fails if it is longer than [`MAX_PARTS`].
+pub fn reply_frames(reply: Result<Reply, NodeError>) -> Result<Vec<Frame>, ProtoError> {
+    let mut rest = encode_within(&reply, MAX_PARTS)?;
     let mut frames = Vec::new();
-    match &mut reply {
-        Ok(Reply::Archive(report)) => parts("damage", &std::mem::take(&mut report.damage), &mut frames)?,
-        Ok(Reply::Kafka(KafkaAnswer::Partitions(partitions))) => {
-            parts("partitions", &std::mem::take(partitions), &mut frames)?;
-        }
-        Ok(Reply::Kafka(KafkaAnswer::Topics(index))) => {
-            let index = std::mem::take(index);
-            let (mut rest, mut pieces) = (index.as_str(), vec![]);
-            while !rest.is_empty() {
-                let (piece, more) = rest.split_at(rest.floor_char_boundary(PIECE));
-                pieces.push(piece);
-                rest = more;
-            }
-            parts("index", &pieces, &mut frames)?;
-        }
-        Ok(Reply::Facts(facts)) => {
-            if let Some(Ok(settings)) = &mut facts.topics {
-                parts("topics", &std::mem::take(&mut settings.topics), &mut frames)?;
-            }
-        }
-        _ => {}
+    while rest.len() > PART_SIZE {
+        frames.push(Frame::Part(rest.split_to(PART_SIZE)));
     }
-    frames.push(Frame::Reply(encode(&reply)?));
+    frames.push(Frame::Reply(rest));
     Ok(frames)
-}
-
-/// Splits `list` into [`Frame::Part`]s. The JSON is assembled manually, so that no entry has to be encoded twice.
-fn parts<T: Serialize>(name: &str, list: &[T], frames: &mut Vec<Frame>) -> Result<(), ProtoError> {
-    let opening = format!("{{\"{name}\":[");
-    let mut entries = list.iter().peekable();
-    while entries.peek().is_some() {
-        let mut json = BytesMut::with_capacity(PART_SIZE + 4096);
-        json.put_slice(opening.as_bytes());
-        let start = json.len();
-        while json.len() < PART_SIZE
-            && let Some(entry) = entries.next()
-        {
-            if json.len() > start {
-                json.put_u8(b',');
-            }
-            serde_json::to_writer((&mut json).writer(), entry).map_err(unencodable)?;
-        }
-        json.put_slice(b"]}");
-        ProtoError::unless_within(4, json.len(), MAX_MESSAGE)?;
-        frames.push(Frame::Part(json.freeze()));
-    }
-    Ok(())
 }

@@ -23,7 +23,7 @@ const INBOX: usize = 2;
 ///
 /// # Errors
 /// [`ProtoError::Ended`] if the stream ends between frames. Otherwise the violation of the protocol, or the failure.
-pub(super) async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<Frame, ProtoError> {
+pub async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<Frame, ProtoError> {
     let mut header = [0; 5];
     if reader.read(&mut header[..1]).await? == 0 {
         return Err(ProtoError::Ended);
@@ -42,7 +42,7 @@ pub(super) async fn read_frame<R: AsyncRead + Unpin>(reader: &mut R) -> Result<F
     Frame::join(kind, payload.freeze())
 }
 
-pub(super) async fn write_frame<W: AsyncWrite + Unpin>(writer: &mut W, frame: &Frame) -> std::io::Result<()> {
+pub async fn write_frame<W: AsyncWrite + Unpin>(writer: &mut W, frame: &Frame) -> std::io::Result<()> {
     let (_, payload) = frame.split();
     let header = frame.header();
     if payload.len() < 16 << 10 {
@@ -59,14 +59,14 @@ pub(super) async fn write_frame<W: AsyncWrite + Unpin>(writer: &mut W, frame: &F
 }
 
 /// Output of the reading task: frames, followed by one error.
-pub(super) type Inbox = mpsc::Receiver<Result<Frame, ProtoError>>;
+pub type Inbox = mpsc::Receiver<Result<Frame, ProtoError>>;
 
 /// Input of the writing task. When all senders are dropped, the task shuts the stream down and ends.
-pub(super) type Outbox = mpsc::Sender<Frame>;
+pub type Outbox = mpsc::Sender<Frame>;
 
 /// Starts the reading task. It consumes signs of life, and fails after `silence` without a frame. Time spent waiting
 /// for space in the channel does not count. The task returns how long it has waited in its last read.
-pub(super) fn spawn_reader<R>(mut reader: R, silence: Duration) -> (Inbox, JoinHandle<Duration>)
+pub fn spawn_reader<R>(mut reader: R, silence: Duration) -> (Inbox, JoinHandle<Duration>)
 where
     R: AsyncRead + Send + Unpin + 'static,
 {
@@ -89,7 +89,7 @@ where
 }
 
 /// Starts the writing task. It sends `alive` after `idle` without another frame.
-pub(super) fn spawn_writer<W>(mut writer: W, idle: Duration, alive: Frame) -> (Outbox, JoinHandle<()>)
+pub fn spawn_writer<W>(mut writer: W, idle: Duration, alive: Frame) -> (Outbox, JoinHandle<()>)
 where
     W: AsyncWrite + Send + Unpin + 'static,
 {
@@ -124,7 +124,7 @@ pub async fn write_hello(mut writer: impl AsyncWrite + Unpin) -> Result<(), Prot
 ///
 /// # Errors
 /// Fails if the writing task has ended.
-pub(super) async fn send_data(outbox: &Outbox, mut bytes: Bytes) -> Result<(), ProtoError> {
+pub async fn send_data(outbox: &Outbox, mut bytes: Bytes) -> Result<(), ProtoError> {
     while !bytes.is_empty() {
         let frame = Frame::Data(bytes.split_to(bytes.len().min(super::proto::MAX_DATA)));
         outbox.send(frame).await.map_err(|_| ProtoError::Ended)?;

@@ -6,8 +6,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use kbo_archive::disk::hash::{self, Hasher};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_disk::hash;
+use kbo_disk::hash::Hasher;
 
 /// How a program for macOS begins.
 const MACH_O: &[u8] = b"\xcf\xfa\xed\xfe";
@@ -46,7 +47,7 @@ impl AgentBinary {
     /// # Errors
     /// [`NodeErrorKind::Agent`] if it cannot be read.
     pub(crate) fn of(path: &Path) -> Result<Self, NodeError> {
-        let opened = kbo_archive::regular::open(path).and_then(|file| Self::linked(path, &file, |_| Ok(())));
+        let opened = kbo_disk::regular::open(path).and_then(|file| Self::linked(path, &file, |_| Ok(())));
         opened.map_err(|error| unreadable(path, &error))
     }
 }
@@ -62,7 +63,7 @@ impl HashedBinary {
 
     /// Reads and hashes the file, unless this process has already hashed this version.
     fn open(path: &Path) -> io::Result<Self> {
-        let file = kbo_archive::regular::open(path)?;
+        let file = kbo_disk::regular::open(path)?;
         let meta = file.metadata()?;
         let version = Version {
             path: path.to_owned(),
@@ -127,7 +128,7 @@ impl<D> AgentBinary<D> {
 
     /// Opens the file for reading from the beginning.
     pub(crate) fn reader(&self) -> io::Result<File> {
-        kbo_archive::regular::open(&self.path)
+        kbo_disk::regular::open(&self.path)
     }
 }
 

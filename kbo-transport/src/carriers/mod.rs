@@ -1,14 +1,13 @@
 //! Carriers start the agent on a node and connect to it. A new one is a module here that implements [`Carrier`].
 
 mod binary;
-pub(crate) mod complaints;
 pub mod docker;
-#[doc(hidden)]
 pub mod kubernetes;
 mod lifetime;
 mod package;
 pub mod process;
 pub mod ssh;
+pub mod stderr_tail;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -84,10 +83,10 @@ pub struct AgentPipe {
 
 impl AgentPipe {
     /// The pipe of an agent that sees the node's paths as they are configured.
-    pub(crate) fn new(
+    pub fn new(
         reader: impl AsyncRead + Send + Unpin + 'static,
         writer: impl AsyncWrite + Send + Unpin + 'static,
-        complaints: &complaints::Complaints,
+        complaints: &stderr_tail::StderrTail,
         guard: impl Any + Send,
     ) -> Self {
         Self {
@@ -103,7 +102,7 @@ impl AgentPipe {
 }
 
 /// 16 hexadecimal digits that tell the files and containers of one connection from those of others.
-pub(crate) fn unique_tag() -> String {
+pub fn unique_tag() -> String {
     let mut random = [0; 8];
     if crate::random(&mut random).is_ok() {
         return hex::encode(random);

@@ -10,7 +10,7 @@ use std::path::Path;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::binary::{HashedBinary, machines};
-use super::complaints::printable;
+use super::stderr_tail::printable;
 
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -45,7 +45,7 @@ pub(super) fn counterpart(program: &Path, made_for: &str, machine: &str) -> Resu
         return Err(refusal(&format!("{} belongs to another user", path.display())).hint(hint));
     }
     let (own, other) = (HashedBinary::hashed(program)?, HashedBinary::hashed(&path)?);
-    let checksums = kbo_archive::regular::read(&list, 64 << 10).unwrap_or_default();
+    let checksums = kbo_disk::regular::read(&list, 64 << 10).unwrap_or_default();
     let checksums = String::from_utf8_lossy(&checksums);
     if !checksums.contains(&own.sha256) || !checksums.contains(&other.sha256) || other.misfit(machine).is_some() {
         return Err(refusal(&format!("{} is damaged or of another build", path.display())).hint(hint));
@@ -73,7 +73,7 @@ mod tests {
         for (path, bytes) in paths.iter().zip([bytes, &elf(183)]) {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, bytes).unwrap();
-            checksums.push(kbo_archive::disk::hash::of(bytes).to_string());
+            checksums.push(kbo_disk::hash::of(bytes).to_string());
         }
         fs::write(root.join(folder).join(CHECKSUMS), checksums.join("\n")).unwrap();
         paths

@@ -12,7 +12,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
-use crate::carriers::complaints::Complaints;
+use super::stderr_tail::StderrTail;
 use crate::carriers::{AgentPipe, Carrier};
 
 /// Starts the agent as a child process.
@@ -36,7 +36,7 @@ impl ChildCarrier {
     /// # Errors
     /// Fails if the path of the running program is unknown.
     pub fn own() -> Result<Self, NodeError> {
-        let program = kbo_archive::system::own_path().map_err(|error| {
+        let program = kbo_disk::system::own_path().map_err(|error| {
             NodeError::new(
                 NodeErrorKind::Agent,
                 format!("cannot find the running program to start its agent: {error}"),
@@ -80,8 +80,8 @@ impl Carrier for ChildCarrier {
 }
 
 /// Reads standard error to its end, so that the agent never blocks on a full pipe. Returns its last output.
-pub(super) fn keep_last<R: AsyncRead + Send + Unpin + 'static>(mut stderr: R) -> Complaints {
-    let complaints = Complaints::default();
+pub(super) fn keep_last<R: AsyncRead + Send + Unpin + 'static>(mut stderr: R) -> StderrTail {
+    let complaints = StderrTail::default();
     let reader = complaints.clone();
     tokio::spawn(async move {
         let mut buffer = [0; 1024];

@@ -21,10 +21,10 @@ use super::requests::{self, encoded, get};
 pub const HELPER_LABEL: &str = "kbo.helper";
 
 /// How the names of the containers for branches begin. Twelve hexadecimal digits follow.
-pub(crate) const BRANCHES_PREFIX: &str = "kbo-branches-";
+pub const BRANCHES_PREFIX: &str = "kbo-branches-";
 
 /// Whether kbo has made this container for branches. Such a container inherits the variables and the Compose labels of its image.
-pub(crate) fn is_for_branches(name: &str) -> bool {
+pub fn is_for_branches(name: &str) -> bool {
     let digits = name.strip_prefix(BRANCHES_PREFIX).and_then(|rest| rest.get(..12));
     digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
@@ -32,23 +32,23 @@ pub(crate) fn is_for_branches(name: &str) -> bool {
 /// A container in the engine's list.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Summary {
-    pub(crate) id: String,
+pub struct Summary {
+    pub id: String,
     #[serde(default)]
-    pub(crate) state: String,
+    pub state: String,
     /// Seconds since 1970.
     #[serde(default)]
-    pub(crate) created: i64,
+    pub created: i64,
     #[serde(default)]
-    pub(crate) names: Value,
+    pub names: Value,
     #[serde(default)]
-    pub(crate) labels: Value,
+    pub labels: Value,
     #[serde(default)]
-    pub(crate) host_config: Value,
+    pub host_config: Value,
 }
 
 /// Inspects a container. Words that only its engine knows are left out; `State.Running` then tells the state.
-pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<ContainerInspectResponse, Error> {
+pub async fn inspect(docker: &Docker, container: &str) -> Result<ContainerInspectResponse, Error> {
     let path = format!("/containers/{}/json", encoded(container));
     let mut found: Value = get(docker, &path).await?;
     let native = match extent::may_hide_subpaths(&found) {
@@ -69,12 +69,12 @@ pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<Containe
 }
 
 /// What Podman's own API says of a container; null if that is not served.
-pub(crate) async fn by_podman(docker: &Docker, container: &str) -> Result<Value, Error> {
+pub async fn by_podman(docker: &Docker, container: &str) -> Result<Value, Error> {
     requests::of_podman(docker, &format!("/containers/{}/json", encoded(container))).await
 }
 
 /// Lists the containers that have all these labels, stopped ones included.
-pub(crate) async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summary>, Error> {
+pub async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summary>, Error> {
     let filters = HashMap::from_iter((!labels.is_empty()).then_some(("label", labels)));
     let filters = serde_json::to_string::<HashMap<_, _>>(&filters)?;
     get(
@@ -84,11 +84,7 @@ pub(crate) async fn list(docker: &Docker, labels: &[String]) -> Result<Vec<Summa
     .await
 }
 
-pub(crate) async fn create(
-    docker: &Docker,
-    name: &str,
-    body: ContainerCreateBody,
-) -> Result<ContainerCreateResponse, Error> {
+pub async fn create(docker: &Docker, name: &str, body: ContainerCreateBody) -> Result<ContainerCreateResponse, Error> {
     let options = CreateContainerOptions {
         name: Some(name.to_owned()),
         ..Default::default()
@@ -97,7 +93,7 @@ pub(crate) async fn create(
 }
 
 /// Removes a container with its anonymous volumes, even if it runs.
-pub(crate) async fn discard(docker: &Docker, container: &str) -> Result<(), Error> {
+pub async fn discard(docker: &Docker, container: &str) -> Result<(), Error> {
     let options = RemoveContainerOptions {
         force: true,
         v: true,
@@ -107,7 +103,7 @@ pub(crate) async fn discard(docker: &Docker, container: &str) -> Result<(), Erro
 }
 
 /// Command lines of the processes in a container.
-pub(crate) async fn command_lines(docker: &Docker, container: &str) -> Result<Vec<String>, Error> {
+pub async fn command_lines(docker: &Docker, container: &str) -> Result<Vec<String>, Error> {
     let ps_args = "-eo pid,args".to_owned();
     let listed = docker.top_processes(container, Some(TopOptions { ps_args })).await?;
     let rows = listed.processes.unwrap_or_default().into_iter();
@@ -115,7 +111,7 @@ pub(crate) async fn command_lines(docker: &Docker, container: &str) -> Result<Ve
 }
 
 /// Runs a command in a container until it ends. Returns its exit code and the beginning of its output.
-pub(crate) async fn exec(docker: &Docker, container: &str, command: &[String]) -> Result<(i64, String), Error> {
+pub async fn exec(docker: &Docker, container: &str, command: &[String]) -> Result<(i64, String), Error> {
     let config = ExecConfig {
         cmd: Some(command.to_vec()),
         attach_stdout: Some(true),
@@ -140,7 +136,7 @@ pub(crate) async fn exec(docker: &Docker, container: &str, command: &[String]) -
     }
 }
 
-pub(crate) async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
+pub async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
     let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains([':', '@']));
     let options = CreateImageOptions {
         from_image: Some(image.to_owned()),
@@ -153,7 +149,7 @@ pub(crate) async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
 }
 
 /// Runs a short command in a container of its own, and returns its standard output.
-pub(crate) async fn output_of(docker: &Docker, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
+pub async fn output_of(docker: &Docker, name: &str, body: ContainerCreateBody) -> Result<String, Error> {
     let id = create(docker, name, body).await?.id;
     let running = async {
         let options = AttachContainerOptions {
@@ -168,4 +164,19 @@ pub(crate) async fn output_of(docker: &Docker, name: &str, body: ContainerCreate
     let said = tokio::time::timeout(docker.timeout(), running).await;
     discard(docker, &id).await?;
     said.unwrap_or(Err(Error::RequestTimeoutError))
+}
+
+/// The environment of the container's process. The engine adds HOSTNAME if it is not set.
+pub fn environment(pairs: Vec<String>, hostname: Option<String>) -> Vec<(String, String)> {
+    let mut environment: Vec<(String, String)> = pairs
+        .iter()
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    if let Some(hostname) = hostname.filter(|name| !name.is_empty())
+        && !environment.iter().any(|(name, _)| name == "HOSTNAME")
+    {
+        environment.push(("HOSTNAME".to_owned(), hostname));
+    }
+    environment
 }

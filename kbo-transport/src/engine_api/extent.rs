@@ -1,7 +1,7 @@
 //! Corrects what an engine says of a container's mounts, so that the source of each is what the container sees and no more.
 //!
 //! For a subpath of a volume, both engines give the volume's root. Docker has the subpath in `HostConfig.Mounts`, and Podman only in its own
-//! API. The source of an image or an overlay is the engine's own business. `node/extent.rs` holds the result against the kernel.
+//! API. The source of an image or an overlay is the engine's own business. kbo-node's `dirs/extent.rs` holds the result against the kernel.
 
 use bollard::models::{ContainerInspectResponse, MountPoint};
 use serde_json::{Value, json};
@@ -71,12 +71,12 @@ pub(super) fn inherit(container: &mut ContainerInspectResponse, lent: &[MountPoi
 }
 
 /// The type of a mount, unless it is one with which kbo works.
-pub(crate) fn other_kind(kind: &str) -> Option<&str> {
+pub fn other_kind(kind: &str) -> Option<&str> {
     Some(kind).filter(|kind| !["", "bind", "volume", "tmpfs"].contains(kind))
 }
 
 /// The directory of a subpath.
-pub(crate) fn joined(source: &str, subpath: &str) -> String {
+pub fn joined(source: &str, subpath: &str) -> String {
     let parts = subpath.split('/').filter(|part| !matches!(*part, "" | "."));
     let mut path = std::path::PathBuf::from(source);
     for part in parts {

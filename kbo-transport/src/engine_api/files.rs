@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 const LARGEST: usize = 1024 * 1024;
 
 /// Reads a file from a container; `None` if it does not exist or cannot be read.
-pub(crate) async fn file(docker: &Docker, container: &str, path: &str) -> Option<Vec<u8>> {
+pub async fn file(docker: &Docker, container: &str, path: &str) -> Option<Vec<u8>> {
     let mut path = path.to_owned();
     for _ in 0..4 {
         match entry(docker, container, &path).await? {
@@ -26,7 +26,7 @@ pub(crate) async fn file(docker: &Docker, container: &str, path: &str) -> Option
 }
 
 /// Whether a path of a container is a directory, or a link to one; `None` if the engine does not tell.
-pub(crate) async fn is_dir(docker: &Docker, container: &str, path: &str) -> Option<bool> {
+pub async fn is_dir(docker: &Docker, container: &str, path: &str) -> Option<bool> {
     /// In Go's `FileMode`.
     const DIRECTORY: u32 = 1 << 31;
     let stat = |path| docker.get_container_archive_info(container, Some(ContainerArchiveInfoOptions { path }));
@@ -38,14 +38,14 @@ pub(crate) async fn is_dir(docker: &Docker, container: &str, path: &str) -> Opti
 }
 
 /// Whether the engine says that a container has nothing at a path.
-pub(crate) async fn is_missing(docker: &Docker, container: &str, path: &str) -> bool {
+pub async fn is_missing(docker: &Docker, container: &str, path: &str) -> bool {
     let options = ContainerArchiveInfoOptions { path: path.to_owned() };
     let found = docker.get_container_archive_info(container, Some(options)).await;
     matches!(found, Err(Error::DockerResponseServerError { status_code: 404, .. }))
 }
 
 /// The files at any depth of a directory, relative to it. The engine has no listing, so they pass as a tar.
-pub(crate) async fn below(docker: &Docker, container: &str, dir: &str) -> Result<Vec<PathBuf>, Error> {
+pub async fn below(docker: &Docker, container: &str, dir: &str) -> Result<Vec<PathBuf>, Error> {
     let (mut writer, reader) = tokio::net::unix::pipe::pipe()?;
     let reader = std::fs::File::from(reader.into_blocking_fd()?);
     let listing = tokio::task::spawn_blocking(move || {

@@ -17,7 +17,7 @@ use super::{containers, files};
 const NOTE: &str = "/.kbo-layer";
 
 /// The upper directory of the container's overlay filesystem.
-pub(crate) async fn upper(docker: &Docker, container: &ContainerInspectResponse) -> Option<String> {
+pub async fn upper(docker: &Docker, container: &ContainerInspectResponse) -> Option<String> {
     let driver = container.graph_driver.as_ref();
     if let Some(upper) = driver.and_then(|driver| driver.data.get("UpperDir")) {
         return Some(upper.clone());
@@ -113,7 +113,7 @@ fn snapshot(path: &str) -> Option<String> {
 }
 
 /// Creates a file with this text in a container, or a directory without one. Both are root's alone.
-pub(crate) async fn put(docker: &Docker, container: &str, path: &str, text: Option<&str>) -> Result<(), Error> {
+pub async fn put(docker: &Docker, container: &str, path: &str, text: Option<&str>) -> Result<(), Error> {
     let bytes = text.unwrap_or_default().as_bytes();
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(text.map_or(tar::EntryType::Directory, |_| tar::EntryType::Regular));

@@ -12,7 +12,7 @@ const OF_MACHINE: &str = "/proc /sys /dev /var/log /etc/localtime /etc/timezone 
     /etc/passwd /etc/group /usr/share/zoneinfo";
 
 /// Whether Kafka may need what is mounted at `target`. It does not need its own output, or an image's volume for data that are elsewhere.
-pub(crate) fn may_be_needed(source: &str, target: &str) -> bool {
+pub fn may_be_needed(source: &str, target: &str) -> bool {
     let path = Path::new(target);
     source.starts_with('/')
         && !OF_MACHINE.split(' ').any(|own| path.starts_with(own))
@@ -23,18 +23,18 @@ pub(crate) fn may_be_needed(source: &str, target: &str) -> bool {
 }
 
 /// Whether a Streams application may have its state in what is mounted at `target`.
-pub(crate) fn may_hold_state(source: &str, target: &str) -> bool {
+pub fn may_hold_state(source: &str, target: &str) -> bool {
     let mut others = OF_MACHINE.split(' ').chain(["/run", "/var/run"]);
     source.starts_with('/') && source != "/" && !others.any(|other| Path::new(target).starts_with(other))
 }
 
 /// Whether one of two paths is the other, or contains it.
-pub(crate) fn overlap(one: &str, other: &str) -> bool {
+pub fn overlap(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }
 
 /// Whether the path is a file, or a directory with entries. In doubt it is.
-pub(crate) async fn is_filled(docker: &Docker, container: &str, path: &str) -> bool {
+pub async fn is_filled(docker: &Docker, container: &str, path: &str) -> bool {
     match tar_of(docker, container, path, 8 << 10).await {
         Ok(Some(tar)) => !all(&tar, |_, entry| entry.header().entry_type().is_dir()),
         Err(Error::DockerResponseServerError { status_code: 404, .. }) => false,

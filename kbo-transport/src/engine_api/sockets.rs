@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::Docker;
 use bollard::models::SystemVersion;
-use kbo_archive::system;
+use kbo_disk::system;
 
 use super::requests;
 
@@ -13,7 +13,6 @@ use super::requests;
 pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 /// The sockets of this machine at which this user's Docker and Podman usually listen, if they accept a connection.
-#[doc(hidden)]
 pub fn listening() -> Vec<String> {
     let all = std::iter::once(PathBuf::from(DOCKER_SOCKET)).chain(system::engine_sockets());
     let mut seen = std::collections::BTreeSet::new();
@@ -23,7 +22,6 @@ pub fn listening() -> Vec<String> {
 }
 
 /// The command that gives this machine's Podman a socket, if it has none. Podman itself needs none, so that is the usual state.
-#[doc(hidden)]
 pub fn podman_hint() -> Option<String> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).find(|dir| dir.join("podman").is_file())?;

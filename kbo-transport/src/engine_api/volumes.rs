@@ -11,7 +11,7 @@ use super::extent::joined;
 
 /// Finds these volumes among a container's mounts, by their path in the container. Volumes that cannot be inspected are
 /// omitted.
-pub(crate) async fn by_engine(docker: &Docker, mounts: &[MountPoint]) -> BTreeMap<String, EngineMount> {
+pub async fn by_engine(docker: &Docker, mounts: &[MountPoint]) -> BTreeMap<String, EngineMount> {
     let mut found = BTreeMap::new();
     let volumes = mounts.iter().filter(|mount| mount.typ.as_deref() == Some("volume"));
     for mount in volumes {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use kbo_core::report::chain;
+use kbo_core::run::report::chain;
 use reqwest::{Certificate, Client, Method, RequestBuilder, Response, StatusCode, Url, redirect};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::{Right, Shell, text};
 
 /// Where every pod has the token of its service account.
-pub(crate) const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+pub const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const AUTHORITY: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ const PORTION: usize = 32 << 10;
 
 /// A client for one namespace.
 #[derive(Clone)]
-pub(crate) struct Api {
+pub struct Api {
     client: Client,
     server: Url,
     namespace: String,
@@ -40,7 +40,7 @@ fn unreachable(error: impl std::error::Error + 'static) -> NodeError {
 }
 
 impl Api {
-    pub(crate) fn of_this_pod(namespace: &str) -> Result<Self, NodeError> {
+    pub fn of_this_pod(namespace: &str) -> Result<Self, NodeError> {
         let variable = |name| std::env::var(name).map_err(unreachable);
         let server = match (
             variable("KUBERNETES_SERVICE_HOST")?,
@@ -65,7 +65,7 @@ impl Api {
     }
 
     /// The same server with another account's token, for another namespace.
-    pub(crate) fn borrowing(&self, token: &str, namespace: &str) -> Self {
+    pub fn borrowing(&self, token: &str, namespace: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),
             token: Some(token.to_owned().into()),
@@ -146,7 +146,7 @@ impl Api {
     }
 
     /// What the admission policies have against this patch of an object, or against its deletion. Nothing changes.
-    pub(crate) async fn objection(&self, object: &str, patch: Value) -> Result<Option<String>, NodeError> {
+    pub async fn objection(&self, object: &str, patch: Value) -> Result<Option<String>, NodeError> {
         // A deletion with a body takes its options from there alone.
         for (method, body) in [(Method::PATCH, patch), (Method::DELETE, json!({ "dryRun": ["All"] }))] {
             let request = self.change(method, object, &[("dryRun", "All")], &body);
@@ -158,19 +158,19 @@ impl Api {
         Ok(None)
     }
 
-    pub(crate) async fn get(&self, object: &str) -> Result<Option<Value>, NodeError> {
+    pub async fn get(&self, object: &str) -> Result<Option<Value>, NodeError> {
         Self::json(self.request(Method::GET, object, &[])).await
     }
 
-    pub(crate) async fn patch(&self, object: &str, patch: Value) -> Result<(), NodeError> {
+    pub async fn patch(&self, object: &str, patch: Value) -> Result<(), NodeError> {
         self.write(Method::PATCH, object, patch).await.map(drop)
     }
 
-    pub(crate) async fn delete(&self, object: &str, options: Value) -> Result<(), NodeError> {
+    pub async fn delete(&self, object: &str, options: Value) -> Result<(), NodeError> {
         self.write(Method::DELETE, object, options).await.map(drop)
     }
 
-    pub(crate) async fn version(&self) -> Result<String, NodeError> {
+    pub async fn version(&self) -> Result<String, NodeError> {
         let (client, request) = self.request(Method::GET, "", &[]).build_split();
         let mut request = request.map_err(unreachable)?;
         request.url_mut().set_path("/version");
@@ -179,7 +179,7 @@ impl Api {
     }
 
     /// Those of the rights that this account does not have.
-    pub(crate) async fn lacking(&self, rights: Vec<Right>) -> Result<Vec<Right>, NodeError> {
+    pub async fn lacking(&self, rights: Vec<Right>) -> Result<Vec<Right>, NodeError> {
         let mut lacking = vec![];
         for right in rights {
             let answer = self.write(Method::POST, "selfsubjectaccessreviews", right.review(&self.namespace));
@@ -191,7 +191,7 @@ impl Api {
     }
 
     /// The last lines of a container, or of the one that it has replaced.
-    pub(crate) async fn log(&self, pod: &str, container: &str, previous: bool) -> Result<String, NodeError> {
+    pub async fn log(&self, pod: &str, container: &str, previous: bool) -> Result<String, NodeError> {
         let previous = previous.to_string();
         let query = [
             ("container", container),
@@ -205,7 +205,7 @@ impl Api {
         }
     }
 
-    pub(crate) async fn shell(&self, pod: &str, container: &str) -> Result<Shell, NodeError> {
+    pub async fn shell(&self, pod: &str, container: &str) -> Result<Shell, NodeError> {
         let query = [
             ("container", container),
             ("command", "sh"),
@@ -217,7 +217,7 @@ impl Api {
     }
 
     /// A connection to a port on the pod's own loopback address.
-    pub(crate) async fn forward(&self, pod: &str, port: u16) -> Result<DuplexStream, NodeError> {
+    pub async fn forward(&self, pod: &str, port: u16) -> Result<DuplexStream, NodeError> {
         // The data begin with the number of the port.
         self.stream(
             &format!("pods/{pod}/portforward"),

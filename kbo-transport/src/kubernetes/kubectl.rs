@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use kbo_core::config::Namespace;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::text::{one_line, quoted};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -119,7 +119,7 @@ impl Kubectl {
         // Its log repeats the reason for each attempt.
         let lines = Vec::from_iter(why.lines().filter(|line| !line.contains("Unhandled Error")));
         let text = format!("kubectl {verb}: {}", one_line(&lines.join(" ")));
-        Err(match why.contains("Error from server") {
+        let error = match why.contains("Error from server") {
             true if why.contains(" cannot ") && why.contains("forbidden") => {
                 NodeError::new(NodeErrorKind::Refused, text).hint(self.how_to_grant())
             }
@@ -128,7 +128,8 @@ impl Kubectl {
                 "`kubectl {} get pods` must work here without a prompt",
                 self.options()
             )),
-        })
+        };
+        Err(error.caused_by(cause_of(&why)))
     }
 
     pub(crate) async fn call(&self, arguments: &[&str], input: &[u8]) -> Result<String, NodeError> {
@@ -200,4 +201,16 @@ impl Kubectl {
         };
         self.rights.get_or_try_init(check).await.copied()
     }
+}
+
+/// The cause of a failure, by the words of kubectl or of an event.
+pub(crate) fn cause_of(words: &str) -> Option<Cause> {
+    let causes = [
+        ("AlreadyExists", Cause::AlreadyExists),
+        ("being terminated", Cause::NamespaceTerminating),
+    ];
+    causes
+        .into_iter()
+        .find(|(known, _)| words.contains(known))
+        .map(|(_, cause)| cause)
 }

@@ -4,16 +4,16 @@
 //! uses `Api` with the token of its pod. Both look into Kafka's container through a `Shell`.
 
 mod api;
-mod charter;
+mod job_spec;
 mod kubectl;
 mod objects;
 mod rights;
 mod shell;
 
-pub(crate) use api::{Api, TOKEN};
-pub(crate) use charter::{CACHED_PROGRAM, Charter, HOME, ID_PREFIX, Sign};
+pub use api::{Api, TOKEN};
+pub use job_spec::{CACHED_PROGRAM, HOME, ID_PREFIX, JobSpec, Sign};
 pub use kubectl::Kubectl;
-pub(crate) use objects::{ENDED, FINALIZER, PodObject, StatefulSet, items, release_command, text};
-pub use rights::role;
-pub(crate) use rights::{Need, Right};
-pub(crate) use shell::{Server, Shell};
+pub(crate) use kubectl::cause_of;
+pub use objects::{ENDED, FINALIZER, PodObject, StatefulSet, items, release_command, text};
+pub use rights::{Need, Right, role};
+pub use shell::{Server, Shell};

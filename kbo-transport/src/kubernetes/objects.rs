@@ -7,23 +7,23 @@ use kbo_core::ports::node::{ContainerState, Incarnation};
 use serde_json::{Value, json};
 
 /// Keeps the name of a deleted pod taken, so that its StatefulSet cannot replace it.
-pub(crate) const FINALIZER: &str = "kbo/hold";
+pub const FINALIZER: &str = "kbo/hold";
 
 /// An annotation with the time at which an agent saw Kafka end. The kubelet tells that only once all containers have ended.
-pub(crate) const ENDED: &str = "kbo/ended";
+pub const ENDED: &str = "kbo/ended";
 
 /// The command that takes the finalizer off a pod. `options` choose the namespace.
-pub(crate) fn release_command(options: &str, pod: &str) -> String {
+pub fn release_command(options: &str, pod: &str) -> String {
     format!(
         r#"kubectl {options} patch pod {pod} -p '{{"metadata":{{"$deleteFromPrimitiveList/finalizers":["{FINALIZER}"]}}}}'"#
     )
 }
 
-pub(crate) fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-pub(crate) fn items(value: &Value) -> std::slice::Iter<'_, Value> {
+pub fn items(value: &Value) -> std::slice::Iter<'_, Value> {
     value.as_array().map_or(&[][..], Vec::as_slice).iter()
 }
 
@@ -38,7 +38,7 @@ fn owner(object: &Value) -> Option<(&str, &str)> {
 }
 
 #[derive(Clone)]
-pub(crate) struct PodObject(pub(crate) Value);
+pub struct PodObject(pub Value);
 
 impl PodObject {
     pub(crate) fn name(&self) -> &str {
@@ -46,64 +46,64 @@ impl PodObject {
     }
 
     /// Empty for a pod that is only [planned](StatefulSet::planned).
-    pub(crate) fn uid(&self) -> &str {
+    pub fn uid(&self) -> &str {
         text(&self.0["metadata"]["uid"])
     }
 
     /// Empty until it is scheduled.
-    pub(crate) fn machine(&self) -> &str {
+    pub fn machine(&self) -> &str {
         text(&self.0["spec"]["nodeName"])
     }
 
-    pub(crate) fn created(&self) -> Option<Timestamp> {
+    pub fn created(&self) -> Option<Timestamp> {
         text(&self.0["metadata"]["creationTimestamp"]).parse().ok()
     }
 
-    pub(crate) fn owner(&self) -> Option<(&str, &str)> {
+    pub fn owner(&self) -> Option<(&str, &str)> {
         owner(&self.0)
     }
 
-    pub(crate) fn is_deleted(&self) -> bool {
+    pub fn is_deleted(&self) -> bool {
         self.0["metadata"]["deletionTimestamp"].is_string()
     }
 
-    pub(crate) fn has_finalizer(&self) -> bool {
+    pub fn has_finalizer(&self) -> bool {
         items(&self.0["metadata"]["finalizers"]).any(|name| name == FINALIZER)
     }
 
-    pub(crate) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.is_deleted() && self.has_finalizer()
     }
 
     /// Whether the kubelet has ended all its containers for good, or has never had them.
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         matches!(text(&self.0["status"]["phase"]), "Succeeded" | "Failed")
             || (self.is_deleted() && self.machine().is_empty())
     }
 
     /// Whether Kafka has ended, and does not start again in this pod.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.is_over() || (self.is_deleted() && self.0["metadata"]["annotations"][ENDED].is_string())
     }
 
-    pub(crate) fn containers(&self) -> impl Iterator<Item = &Value> {
+    pub fn containers(&self) -> impl Iterator<Item = &Value> {
         items(&self.0["spec"]["containers"])
     }
 
-    pub(crate) fn init_containers(&self) -> impl Iterator<Item = &Value> {
+    pub fn init_containers(&self) -> impl Iterator<Item = &Value> {
         items(&self.0["spec"]["initContainers"])
     }
 
-    pub(crate) fn container(&self, name: &str) -> &Value {
+    pub fn container(&self, name: &str) -> &Value {
         named(&self.0["spec"]["containers"], name)
     }
 
-    pub(crate) fn status(&self, container: &str) -> &Value {
+    pub fn status(&self, container: &str) -> &Value {
         named(&self.0["status"]["containerStatuses"], container)
     }
 
     /// The status of the init container at which the pod is stuck, or else that of `container`.
-    pub(crate) fn decisive_status(&self, container: &str) -> &Value {
+    pub fn decisive_status(&self, container: &str) -> &Value {
         let has_failed = |status: &&Value| {
             status["ready"] != true
                 && Self::last_end(status)["exitCode"]
@@ -117,18 +117,18 @@ impl PodObject {
     }
 
     /// How the container with this status has ended last; null if it never has.
-    pub(crate) fn last_end(status: &Value) -> &Value {
+    pub fn last_end(status: &Value) -> &Value {
         status["state"]
             .get("terminated")
             .unwrap_or(&status["lastState"]["terminated"])
     }
 
-    pub(crate) fn runs(&self, container: &str) -> bool {
+    pub fn runs(&self, container: &str) -> bool {
         self.status(container)["state"]["running"].is_object() && !self.has_ended()
     }
 
     /// Whether it is not ready, and not merely new.
-    pub(crate) fn is_stuck(&self, container: &str) -> bool {
+    pub fn is_stuck(&self, container: &str) -> bool {
         let has = |kind: &str, state: &str| {
             items(&self.0["status"]["conditions"]).any(|one| one["type"] == kind && one["status"] == state)
         };
@@ -145,13 +145,13 @@ impl PodObject {
     }
 
     /// Whether the container, or an init container before it, has run and is not ready.
-    pub(crate) fn fails(&self, container: &str) -> bool {
+    pub fn fails(&self, container: &str) -> bool {
         let status = self.decisive_status(container);
         status["ready"] != true && (self.runs(container) || Self::last_end(status).is_object())
     }
 
     /// Only a hold keeps a pod down. Without one, whatever does not run is about to.
-    pub(crate) fn state(&self, container: &str) -> ContainerState {
+    pub fn state(&self, container: &str) -> ContainerState {
         match self.runs(container) {
             true => ContainerState::Running,
             false if self.is_held() && self.has_ended() => ContainerState::Stopped,
@@ -160,7 +160,7 @@ impl PodObject {
     }
 
     /// All pods of a name count as one container, which each new pod starts again.
-    pub(crate) fn incarnation(&self, container: &str, id: &str) -> Incarnation {
+    pub fn incarnation(&self, container: &str, id: &str) -> Incarnation {
         let status = self.status(container);
         let started = match status["restartCount"].as_u64() {
             Some(1..) => &status["state"].get("running").unwrap_or(Self::last_end(status))["startedAt"],
@@ -176,7 +176,7 @@ impl PodObject {
     }
 
     /// The variables of a container, as far as the pod itself has their values.
-    pub(crate) fn variables(&self, container: &Value) -> Vec<(String, String)> {
+    pub fn variables(&self, container: &Value) -> Vec<(String, String)> {
         let mut known = vec![];
         for entry in items(&container["env"]) {
             let field = text(&entry["valueFrom"]["fieldRef"]["fieldPath"]).split_once('.');
@@ -193,20 +193,20 @@ impl PodObject {
     }
 
     /// The containers, and the init containers that go on running beside them.
-    pub(crate) fn lasting_containers(&self) -> impl Iterator<Item = &Value> {
+    pub fn lasting_containers(&self) -> impl Iterator<Item = &Value> {
         self.containers()
             .chain(self.init_containers().filter(|one| one["restartPolicy"] == "Always"))
     }
 
     /// Replaces `$(NAME)`.
-    pub(crate) fn expand(text: &str, variables: &[(String, String)]) -> String {
+    pub fn expand(text: &str, variables: &[(String, String)]) -> String {
         (variables.iter()).fold(text.to_owned(), |text, (name, value)| {
             text.replace(&format!("$({name})"), value)
         })
     }
 
     /// The command of a container with its arguments. Kubernetes does not know those of the image.
-    pub(crate) fn command(&self, container: &Value) -> Vec<String> {
+    pub fn command(&self, container: &Value) -> Vec<String> {
         let (variables, words) = (
             self.variables(container),
             items(&container["command"]).chain(items(&container["args"])),
@@ -215,12 +215,12 @@ impl PodObject {
     }
 
     /// The name of the claim behind a mount.
-    pub(crate) fn claim(&self, mount: &Value) -> Option<&str> {
+    pub fn claim(&self, mount: &Value) -> Option<&str> {
         named(&self.0["spec"]["volumes"], text(&mount["name"]))["persistentVolumeClaim"]["claimName"].as_str()
     }
 
     /// The mount of a claim in which a container has this directory.
-    pub(crate) fn claimed<'a>(&self, container: &'a Value, dir: &str) -> Option<&'a Value> {
+    pub fn claimed<'a>(&self, container: &'a Value, dir: &str) -> Option<&'a Value> {
         let around =
             items(&container["volumeMounts"]).filter(|mount| Path::new(dir).starts_with(text(&mount["mountPath"])));
         let innermost = around.max_by_key(|mount| text(&mount["mountPath"]).len());
@@ -228,7 +228,7 @@ impl PodObject {
     }
 
     /// The entries of `env` and `envFrom` from which a container or an init container may take the cluster id.
-    pub(crate) fn id_sources(&self, container: &str) -> Vec<&Value> {
+    pub fn id_sources(&self, container: &str) -> Vec<&Value> {
         let mut sources = vec![];
         for container in std::iter::once(self.container(container)).chain(self.init_containers()) {
             sources.extend(items(&container["env"]).filter(|entry| Self::names_id(text(&entry["name"]))));
@@ -243,7 +243,7 @@ impl PodObject {
     }
 
     /// Whether this is Kafka's cluster id. Unless the images know the name, the value must look like an id that Kafka has drawn.
-    pub(crate) fn is_id(variable: &str, value: &str) -> bool {
+    pub fn is_id(variable: &str, value: &str) -> bool {
         let is_known = [
             "CLUSTER_ID",
             "KAFKA_CLUSTER_ID",
@@ -258,24 +258,24 @@ impl PodObject {
     }
 }
 
-pub(crate) struct StatefulSet(pub(crate) Value);
+pub struct StatefulSet(pub Value);
 
 impl StatefulSet {
     /// The name of the set that would have this pod, and the pod's number.
-    pub(crate) fn place_of(pod: &str) -> Option<(&str, u64)> {
+    pub fn place_of(pod: &str) -> Option<(&str, u64)> {
         let (set, number) = pod.rsplit_once('-')?;
         Some((set, number.parse().ok()?))
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         text(&self.0["metadata"]["name"])
     }
 
-    pub(crate) fn owner(&self) -> Option<(&str, &str)> {
+    pub fn owner(&self) -> Option<(&str, &str)> {
         owner(&self.0)
     }
 
-    pub(crate) fn replicas(&self) -> u64 {
+    pub fn replicas(&self) -> u64 {
         self.0["spec"]["replicas"].as_u64().unwrap_or(1)
     }
 
@@ -284,25 +284,25 @@ impl StatefulSet {
     }
 
     /// Whether it creates this pod if that is missing.
-    pub(crate) fn wants(&self, pod: &str) -> bool {
+    pub fn wants(&self, pod: &str) -> bool {
         let place = Self::place_of(pod).and_then(|(_, number)| number.checked_sub(self.first()));
         place.is_some_and(|place| place < self.replicas()) && self.0["metadata"]["deletionTimestamp"].is_null()
     }
 
     /// Whether a pod is created only once those before it are ready.
-    pub(crate) fn is_ordered(&self) -> bool {
+    pub fn is_ordered(&self) -> bool {
         self.0["spec"]["podManagementPolicy"] != "Parallel"
     }
 
     /// The pods that must be ready before it creates this one.
-    pub(crate) fn before(&self, pod: &str) -> Vec<String> {
+    pub fn before(&self, pod: &str) -> Vec<String> {
         let place = Self::place_of(pod).filter(|_| self.is_ordered() && self.wants(pod));
         let lower = self.first()..place.map_or(0, |(_, number)| number);
         lower.map(|number| format!("{}-{number}", self.name())).collect()
     }
 
     /// Whether the successor of this pod would come from a newer template.
-    pub(crate) fn would_update(&self, pod: &PodObject) -> bool {
+    pub fn would_update(&self, pod: &PodObject) -> bool {
         let spared = self.0["spec"]["updateStrategy"]["rollingUpdate"]["partition"]
             .as_u64()
             .unwrap_or(0);
@@ -311,7 +311,7 @@ impl StatefulSet {
     }
 
     /// The pod that it would create now.
-    pub(crate) fn planned(&self, pod: &str) -> PodObject {
+    pub fn planned(&self, pod: &str) -> PodObject {
         let mut spec = self.0["spec"]["template"]["spec"]
             .as_object()
             .cloned()

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// Who needs a right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     Centre,
     Agent,
     /// An agent that stops its pod.
@@ -73,14 +73,14 @@ const RULES: [Rule<'_>; 12] = [
 
 /// One verb on one resource.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Right {
+pub struct Right {
     group: &'static str,
     resource: &'static str,
     verb: &'static str,
 }
 
 impl Right {
-    pub(crate) fn all(need: Need) -> Vec<Self> {
+    pub fn all(need: Need) -> Vec<Self> {
         let rules = RULES.into_iter().filter(|(.., needs, _)| needs.contains(&need));
         Vec::from_iter(
             rules.flat_map(|(group, resource, verbs, ..)| verbs.iter().map(move |verb| Self { group, resource, verb })),
@@ -99,7 +99,7 @@ impl Right {
         })
     }
 
-    pub(crate) fn refusal(who: &str, lacking: &[Self], namespace: &str) -> Option<NodeError> {
+    pub fn refusal(who: &str, lacking: &[Self], namespace: &str) -> Option<NodeError> {
         let named = Vec::from_iter(lacking.iter().map(|right| format!("{} {}", right.verb, right.resource)));
         let text = format!("{who} lacks rights in the namespace {namespace}: {}", named.join(", "));
         (!named.is_empty()).then(|| NodeError::new(NodeErrorKind::Refused, text))

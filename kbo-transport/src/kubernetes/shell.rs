@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::text::quoted;
+use kbo_kafka::settings::launch::Process;
+use kbo_kafka::settings::surroundings::MAX_FILE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use crate::kafka::{MAX_FILE, Process};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -20,7 +20,7 @@ const CANDIDATES: &str = r#"for file in $(grep -l 'kafka[.]Kafka' /proc/[0-9]*/c
 done"#;
 
 /// After an error, or a question that was dropped, it must not be asked again.
-pub(crate) struct Shell {
+pub struct Shell {
     output: Box<dyn AsyncRead + Send + Sync + Unpin>,
     input: Box<dyn AsyncWrite + Send + Sync + Unpin>,
     has_seen_kafka: bool,
@@ -29,13 +29,13 @@ pub(crate) struct Shell {
 
 /// A running Kafka. Its arguments and variables may have secrets.
 #[derive(Clone)]
-pub(crate) struct Server {
-    pub(crate) pid: u32,
-    pub(crate) user: Option<u32>,
-    pub(crate) command_line: Vec<String>,
-    pub(crate) process: Process,
+pub struct Server {
+    pub pid: u32,
+    pub user: Option<u32>,
+    pub command_line: Vec<String>,
+    pub process: Process,
     /// As `NAME=value`.
-    pub(crate) variables: Vec<String>,
+    pub variables: Vec<String>,
 }
 
 impl Shell {
@@ -80,19 +80,19 @@ impl Shell {
         })
     }
 
-    pub(crate) async fn run(&mut self, script: &str) -> Result<String, NodeError> {
+    pub async fn run(&mut self, script: &str) -> Result<String, NodeError> {
         Ok(String::from_utf8_lossy(&self.bytes(script).await?)
             .trim_end()
             .to_owned())
     }
 
     /// Returns once the shell or its connection has ended.
-    pub(crate) async fn ended(&mut self) {
+    pub async fn ended(&mut self) {
         while let Ok(1..) = self.output.read(&mut [0; 64]).await {}
     }
 
     /// Reads a small file.
-    pub(crate) async fn file(&mut self, path: &str) -> Result<Option<Vec<u8>>, NodeError> {
+    pub async fn file(&mut self, path: &str) -> Result<Option<Vec<u8>>, NodeError> {
         let path = quoted(path);
         let mut bytes = self
             .bytes(&format!("[ -f {path} ] && head -c {} <{path}; printf $?", MAX_FILE + 1))
@@ -106,12 +106,12 @@ impl Shell {
     }
 
     /// Whether [`Self::server`] has ever found one.
-    pub(crate) fn has_seen_kafka(&self) -> bool {
+    pub fn has_seen_kafka(&self) -> bool {
         self.has_seen_kafka
     }
 
     /// The container's Kafka, if it runs.
-    pub(crate) async fn server(&mut self) -> Result<Option<Server>, NodeError> {
+    pub async fn server(&mut self) -> Result<Option<Server>, NodeError> {
         let pids = Vec::from_iter(self.run(CANDIDATES).await?.lines().filter_map(|line| line.parse().ok()));
         for pid in pids {
             let command_line = self.words(pid, "cmdline").await?;

@@ -1,8 +1,9 @@
 //! Recognises brokers that speak Kafka's protocol, and do not keep their data as Kafka with KRaft does.
 
+use kbo_kafka::settings::config::{TO_KRAFT, WITH_ZOOKEEPER};
+
 use super::Ignored;
 use super::judge::InspectedContainer;
-use crate::kafka::{TO_KRAFT, WITH_ZOOKEEPER};
 
 const NOT_KAFKA: &str = "and kbo needs Apache Kafka with KRaft";
 
@@ -48,7 +49,6 @@ pub(super) fn other_broker(seen: &InspectedContainer) -> Option<String> {
 
 impl Ignored {
     /// What to do, if it is a broker with which kbo does not work.
-    #[doc(hidden)]
     pub fn remedy(&self) -> Option<&'static str> {
         let other = "`kbo capture` saves its records for tests; use its own tools for backups, or replace it by the image apache/kafka";
         let remedies = [(WITH_ZOOKEEPER, TO_KRAFT), (NOT_KAFKA, other)];

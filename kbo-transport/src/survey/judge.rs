@@ -7,34 +7,37 @@ use std::sync::Arc;
 use kbo_core::container::anonymous_volume;
 use kbo_core::inventory::Role;
 use kbo_core::ports::node::MetaProperties;
+use kbo_kafka::settings::config::WITH_ZOOKEEPER;
+use kbo_kafka::settings::launch::{Image, Launch, Process, Starts};
+use kbo_kafka::settings::sources::EffectiveConfig;
+use kbo_kafka::settings::surroundings::{EngineFiles, Surroundings};
 
 use super::foreign::other_broker;
 use super::{Ignored, Place, Surveyed};
-use crate::kafka::{EffectiveConfig, EngineFiles, Image, Launch, Process, Starts, Surroundings, WITH_ZOOKEEPER};
 
 /// A container as described by the engine. The environment may contain secrets, so only roles, ids and paths are taken
 /// from it.
 #[derive(Default)]
-pub(super) struct InspectedContainer {
-    pub(super) name: String,
-    pub(super) image: String,
-    pub(super) project: Option<String>,
-    pub(super) is_running: bool,
+pub struct InspectedContainer {
+    pub name: String,
+    pub image: String,
+    pub project: Option<String>,
+    pub is_running: bool,
     /// Its last start, by the clock of the engine.
-    pub(super) started: Option<jiff::Timestamp>,
-    pub(super) process: Process,
+    pub started: Option<jiff::Timestamp>,
+    pub process: Process,
     /// Command lines of the running processes, if the engine reports them.
-    pub(super) processes: Vec<String>,
-    pub(super) environment: Vec<(String, String)>,
-    pub(super) mounts: Vec<InspectedMount>,
+    pub processes: Vec<String>,
+    pub environment: Vec<(String, String)>,
+    pub mounts: Vec<InspectedMount>,
     /// Whether it is a service instead, whose files are those of this machine.
-    pub(super) is_machine: bool,
+    pub is_machine: bool,
 }
 
 /// A mount of a container.
-pub(super) struct InspectedMount {
-    pub(super) target: String,
-    pub(super) source: String,
+pub struct InspectedMount {
+    pub target: String,
+    pub source: String,
 }
 
 impl InspectedContainer {
@@ -154,7 +157,7 @@ fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'stat
 
 /// Derives the node's settings, or the reason why the container is not a node. Files that `lent` lacks are noted there
 /// and treated as missing.
-pub(super) fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, String> {
+pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, String> {
     let is_machine = seen.is_machine;
     let around = Surroundings {
         config_dir: None,
@@ -319,7 +322,7 @@ fn configuration(seen: &InspectedContainer, path: &str) -> Option<(Place, String
 }
 
 /// Drops configuration directories that also contain data, of the same node or another one.
-pub(super) fn keep_apart(nodes: &mut [Surveyed]) {
+pub fn keep_apart(nodes: &mut [Surveyed]) {
     let all: Vec<(String, Place)> = (nodes.iter())
         .flat_map(|node| node.data.iter().map(|dir| (node.container.clone(), dir.clone())))
         .collect();
@@ -348,7 +351,7 @@ pub(super) fn keep_apart(nodes: &mut [Surveyed]) {
 }
 
 /// Compares the settings with the `meta.properties` in the log dirs, and adds missing ids.
-pub(super) fn identify(node: &mut Surveyed, metas: &[(String, MetaProperties)]) {
+pub fn identify(node: &mut Surveyed, metas: &[(String, MetaProperties)]) {
     let declared = node.cluster_id.take();
     for (dir, meta) in metas {
         if let Some(id) = &meta.cluster_id {

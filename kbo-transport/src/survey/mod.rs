@@ -5,39 +5,36 @@
 //! is queried directly.
 
 mod foreign;
-mod judge;
-mod mounts;
+pub mod judge;
+pub mod mounts;
 mod placed;
 mod pods;
 mod read;
 mod services;
-mod units;
 
 use std::time::{Duration, Instant};
 
 use bollard::Docker;
 use jiff::Timestamp;
+use judge::InspectedContainer;
 use kbo_core::inventory::Role;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_kafka::settings::surroundings::EngineFiles;
+pub use placed::{OwnMount, Placed, placed};
+pub use pods::of_namespace;
 use serde::{Deserialize, Serialize};
+pub use services::{MountContent, Service, ServiceMount};
 use tokio::io::AsyncReadExt;
 
 use crate::carriers::Carrier;
 use crate::carriers::ssh::{SshCarrier, SshSettings};
 pub use crate::engine_api::sockets::{listening, podman_hint};
-use crate::kafka::EngineFiles;
-use judge::InspectedContainer;
-pub use placed::{OwnMount, Placed, placed};
-#[doc(hidden)]
-pub use pods::of_namespace;
-pub use services::{MountContent, Service, ServiceMount};
 
 /// Maximum number of passes to fetch missing files. A script may refer to a file, and that file to one of a config
 /// provider.
 const LOOKS: usize = 6;
 
 /// How long after the start of its container Kafka may still be starting.
-#[doc(hidden)]
 pub const STARTING: Duration = Duration::from_secs(45);
 
 /// Kafka nodes and other containers of an engine.
@@ -96,7 +93,6 @@ pub struct Surveyed {
 
 /// What only a service has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SurveyedService {
     /// The user who runs Kafka.
     pub user: String,
@@ -141,7 +137,6 @@ pub async fn of_containers(host: &str, is_wanted: impl Fn(&str) -> bool) -> Resu
 }
 
 /// The same for a caller that needs the log dirs. It waits for Kafka in containers that are younger than `starting`.
-#[doc(hidden)]
 pub async fn of_started(host: &str, is_wanted: impl Fn(&str) -> bool, starting: Duration) -> Result<Survey, NodeError> {
     let docker = read::connect(host).await?;
     let (containers, services) = read::containers(&docker, host).await?;
@@ -196,50 +191,16 @@ async fn node(docker: &Docker, seen: &mut InspectedContainer, starting: Duration
 
 /// The line that the program prints on a surveyed node.
 #[derive(Serialize, Deserialize)]
-struct Answer {
-    kbo_survey: u32,
-    result: Result<Survey, NodeError>,
+pub struct Answer {
+    pub kbo_survey: u32,
+    pub result: Result<Survey, NodeError>,
 }
 
-const VERSION: u32 = 1;
+pub const VERSION: u32 = 1;
 const BEGINNING: &str = "{\"kbo_survey\":";
 /// Time limit for surveying all containers of an engine.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LONGEST: u64 = 16 * 1024 * 1024;
-
-/// Surveys a local engine and the services of this machine, and returns the line to print.
-pub async fn answer(host: &str) -> String {
-    let surveying = async {
-        let mut survey = of_engine(host).await?;
-        // The centre cannot ask this engine later.
-        for service in survey.services.iter_mut().filter(|service| !service.is_node) {
-            service.examine_mounts(host).await?;
-        }
-        Ok(survey)
-    };
-    let (mut survey, mut failure): (Survey, Option<NodeError>) = match surveying.await {
-        Ok(survey) => (survey, None),
-        Err(error) => (Survey::default(), Some(error)),
-    };
-    let has_socket = std::path::Path::new(host.trim_start_matches("unix://")).exists();
-    let has_kafka = units::add(&mut survey).await;
-    if let Some(error) = failure.take_if(|_| has_kafka).filter(|_| has_socket) {
-        survey.ignored.push(Ignored {
-            container: "all containers".to_owned(),
-            image: host.to_owned(),
-            why: error.message,
-        });
-    }
-    let failure = failure.map(|mut error| {
-        error.message += "; and no Kafka runs there without a container";
-        error
-    });
-    let answer = Answer {
-        kbo_survey: VERSION,
-        result: failure.map_or(Ok(survey), Err),
-    };
-    serde_json::to_string(&answer).unwrap_or_default()
-}
 
 /// Copies this program to a node and surveys the engine at `socket` there.
 ///

@@ -75,7 +75,7 @@ async fn candidates(docker: &Docker, container: &str) -> (Vec<(String, String)>,
 }
 
 /// The name in kbo.toml, such as `etc-kafka-secrets`. It depends on nothing but the path, so that a later survey finds the same.
-pub(super) fn name(target: &str) -> String {
+pub fn name(target: &str) -> String {
     let name = target
         .trim_matches('/')
         .replace(|c: char| !c.is_ascii_alphanumeric(), "-");

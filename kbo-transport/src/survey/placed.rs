@@ -12,7 +12,6 @@ use super::read;
 
 /// A container and where it belongs.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Placed {
     /// Id assigned by the engine.
     pub id: String,
@@ -32,7 +31,6 @@ pub struct Placed {
 
 /// A mount of the container that runs this program.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct OwnMount {
     /// Path in the container.
     pub target: PathBuf,

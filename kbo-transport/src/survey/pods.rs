@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use kbo_core::ports::node::NodeError;
+use kbo_kafka::settings::surroundings::EngineFiles;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::judge::{self, InspectedContainer, InspectedMount};
 use super::{Ignored, LOOKS, STARTING, Survey, Surveyed};
-use crate::kafka::EngineFiles;
+use crate::engine_api::containers::environment;
 use crate::kubernetes::{Kubectl, PodObject, items, release_command, text};
-use crate::node::environment;
 
 /// Surveys a namespace, and tells when the youngest node was created. It waits for Kafka in pods that are new.
 ///
@@ -129,7 +129,7 @@ async fn examine(kubectl: &Kubectl, pod: &PodObject, container: &Value) -> Resul
         if let Some(bytes) = shell.file(&format!("{}/meta.properties", dir.in_container)).await? {
             metas.push((
                 dir.in_container.clone(),
-                kbo_archive::metaprops::parse(&String::from_utf8_lossy(&bytes)),
+                kbo_kafka::files::meta_properties::parse(&String::from_utf8_lossy(&bytes)),
             ));
         }
     }

@@ -4,13 +4,14 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::ContainerInspectResponse;
 use kbo_core::ports::node::{EngineMount, MetaProperties, NodeError};
+use kbo_kafka::settings::launch::Process;
+use kbo_kafka::settings::surroundings::EngineFiles;
 
 use super::Service;
 use super::judge::{InspectedContainer, InspectedMount};
 use crate::carriers::docker::{DockerSettings, engine};
+use crate::engine_api::containers::environment;
 use crate::engine_api::{containers, files, volumes};
-use crate::kafka::{EngineFiles, Process};
-use crate::node::environment;
 
 /// Labels that identify the project or stack of a container.
 pub(super) const PROJECTS: [&str; 3] = [
@@ -132,7 +133,7 @@ pub(super) async fn metas(docker: &Docker, container: &str, dirs: &[String]) -> 
     for dir in dirs {
         if let Some(bytes) = files::file(docker, container, &format!("{dir}/meta.properties")).await {
             let text = String::from_utf8_lossy(&bytes);
-            metas.push((dir.clone(), kbo_archive::metaprops::parse(&text)));
+            metas.push((dir.clone(), kbo_kafka::files::meta_properties::parse(&text)));
         }
     }
     metas

@@ -17,7 +17,6 @@ const OF_SOURCES: [&str; 4] = [".git", "Dockerfile", "package.json", "pom.xml"];
 
 /// One container of a Compose service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Service {
     /// Name of the service.
     pub name: String,
@@ -41,7 +40,6 @@ pub struct Service {
 
 /// Where a service can keep files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServiceMount {
     /// Path on the engine's machine.
     pub source: String,
@@ -53,7 +51,6 @@ pub struct ServiceMount {
 
 /// What a bind mount holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum MountContent {
     /// A single file or a socket.
     File,
@@ -77,7 +74,7 @@ impl Service {
             || inspected
                 .state
                 .and_then(|state| state.exit_code)
-                .is_some_and(kbo_core::whose::is_signal);
+                .is_some_and(kbo_core::run::stopped_by::is_signal);
         let writable = inspected
             .mounts
             .into_iter()

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use kbo_core::inventory::Role;
 use kbo_core::ports::node::{NodeContainer, NodeError, NodeErrorKind, StopOutcome, StopRequest};
-use kbo_transport::carrier::{AgentPipe, Carrier};
-use kbo_transport::docker::{DockerCarrier, DockerSettings, HELPER_LABEL, NODE_LABEL};
-use kbo_transport::kafka::KafkaAccess;
-use kbo_transport::local::{LocalNode, NodeSpec};
+use kbo_kafka::client::tls::KafkaAccess;
+use kbo_node::local::LocalNode;
+use kbo_transport::agent::spec::NodeSpec;
+use kbo_transport::carriers::docker::{DockerCarrier, DockerSettings, HELPER_LABEL, NODE_LABEL};
+use kbo_transport::carriers::{AgentPipe, Carrier};
 use node::{Node, docker, engine, succeeds};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -226,7 +227,7 @@ async fn what_is_not_there_is_named_with_a_hint() {
     let paths = DockerCarrier::new(settings).open().await.unwrap().paths;
     let is_placed = |(dir, seen): &(String, String)| dir == "/somewhere/else" && seen.starts_with("/kbo/");
     assert!(paths.iter().any(is_placed), "{paths:?}");
-    kbo_transport::docker::helpers_gone().await;
+    kbo_transport::carriers::docker::helpers_gone().await;
 
     let mut settings = node.settings(&["echo"]);
     settings.socket_on_engine = Some("/nonexistent/docker.sock".into());

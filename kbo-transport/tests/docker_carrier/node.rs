@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use kbo_transport::docker::{DockerCarrier, DockerSettings, HELPER_LABEL, NODE_LABEL};
+use kbo_transport::carriers::docker::{DockerCarrier, DockerSettings, HELPER_LABEL, NODE_LABEL};
 use tempfile::TempDir;
 
 pub(crate) const IMAGE: &str = "kbo-test/shell:1";

@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_transport::carrier::Carrier;
-use kbo_transport::ssh::{Identity, SshCarrier, setup};
+use kbo_transport::carriers::Carrier;
+use kbo_transport::carriers::ssh::{Identity, SshCarrier, setup};
 
 use crate::identity::refusal;
 use crate::sshd::{KeyAgent, Sshd, fingerprint, keygen, sign, user};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use kbo_core::ssh_config::{Local, SshConfig};
+use kbo_core::config::ssh_config::{Local, SshConfig};
 
 use crate::sshd::user;
 

@@ -1,6 +1,6 @@
 //! Many nodes behind one server.
 
-use kbo_transport::carrier::Carrier;
+use kbo_transport::carriers::Carrier;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 

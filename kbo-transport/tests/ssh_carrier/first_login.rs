@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use kbo_core::secret::Secret;
-use kbo_transport::ssh::setup::NoLogin;
-use kbo_transport::ssh::{Identity, SshSettings, setup};
+use kbo_transport::carriers::ssh::setup::NoLogin;
+use kbo_transport::carriers::ssh::{Identity, SshSettings, setup};
 
 use crate::sshd::{PASSWORDS, Someone, Sshd, keygen};
 

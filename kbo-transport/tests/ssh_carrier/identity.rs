@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
-use crate::sshd::{KeyAgent, Sshd, chmod, fingerprint, keygen};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
-use kbo_transport::carrier::Carrier;
-use kbo_transport::ssh::{Identity, SshCarrier, SshSettings};
+use kbo_transport::carriers::Carrier;
+use kbo_transport::carriers::ssh::{Identity, SshCarrier, SshSettings};
+
+use crate::sshd::{KeyAgent, Sshd, chmod, fingerprint, keygen};
 
 pub(crate) async fn refusal(settings: SshSettings) -> NodeError {
     let error = SshCarrier::new(settings)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_transport::carrier::Carrier;
-use kbo_transport::ssh::{SshCarrier, SshSettings, setup};
+use kbo_transport::carriers::Carrier;
+use kbo_transport::carriers::ssh::{SshCarrier, SshSettings, setup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use kbo_transport::ssh::SshCarrier;
+use kbo_transport::carriers::ssh::SshCarrier;
 
 use crate::identity::refusal;
 use crate::program::echoes;

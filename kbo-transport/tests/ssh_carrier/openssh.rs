@@ -7,8 +7,8 @@ use std::time::Duration;
 use kbo_core::config::OpenSsh;
 use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::secret::Secret;
-use kbo_transport::carrier::Carrier;
-use kbo_transport::ssh::{SshCarrier, SshSettings};
+use kbo_transport::carriers::Carrier;
+use kbo_transport::carriers::ssh::{SshCarrier, SshSettings};
 use tokio::io::AsyncReadExt;
 
 use crate::identity::refusal;

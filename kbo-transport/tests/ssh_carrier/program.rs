@@ -5,11 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sshd::{Sshd, chmod, read_all, skipped, user};
 use kbo_core::ports::node::NodeErrorKind;
-use kbo_transport::carrier::Carrier;
-use kbo_transport::ssh::SshCarrier;
+use kbo_transport::carriers::Carrier;
+use kbo_transport::carriers::ssh::SshCarrier;
 use tokio::io::AsyncWriteExt;
+
+use crate::sshd::{Sshd, chmod, read_all, skipped, user};
 
 /// The names of all files in a directory, including hidden ones, except the record of the last hash.
 fn names(dir: &Path) -> Vec<String> {

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 pub(crate) use kbo_testing::needs::left_out as skipped;
-use kbo_transport::carrier::AgentPipe;
-use kbo_transport::ssh::{Identity, SshCarrier, SshSettings};
+use kbo_transport::carriers::AgentPipe;
+use kbo_transport::carriers::ssh::{Identity, SshCarrier, SshSettings};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 

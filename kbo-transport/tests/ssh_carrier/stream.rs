@@ -4,12 +4,13 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::sshd::{Sshd, read_all};
-use kbo_transport::carrier::{AgentPipe, Carrier};
-use kbo_transport::ssh::SshCarrier;
+use kbo_transport::carriers::ssh::SshCarrier;
+use kbo_transport::carriers::{AgentPipe, Carrier};
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
+
+use crate::sshd::{Sshd, read_all};
 
 const MIB: usize = 1024 * 1024;
 // Only a hanging test takes this long.

@@ -19,5 +19,5 @@ pub fn open_log(path: &Path) -> io::Result<File> {
     if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         atomic::make_folder(folder, 0o700, None)?;
     }
-    kbo_archive::regular::open_as(path, OpenOptions::new().create(true).append(true).mode(0o600))
+    kbo_disk::regular::open_as(path, OpenOptions::new().create(true).append(true).mode(0o600))
 }

@@ -16,4 +16,3 @@ blocks() {
 }
 blocks '^' '^rust$' README.md docs/*.md >"$to/manual.rs"
 blocks '^ *//! ?' '^(no_run)?$' $(git ls-files 'kbo/src/*.rs') >"$to/guide.rs"
-blocks '^ */// ?' '^(no_run)?$' $(git ls-files 'kbo/src/*.rs') >"$to/items.rs"

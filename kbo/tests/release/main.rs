@@ -13,7 +13,6 @@ mod of_0_5 {
     include!("../../testdata/0.5/manual.rs");
     include!("../../testdata/0.5/sentences.rs");
     include!("../../testdata/0.5/guide.rs");
-    include!("../../testdata/0.5/items.rs");
 
     mod examples {
         mod backup;

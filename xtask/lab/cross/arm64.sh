@@ -7,10 +7,10 @@ mkdir -p "$work/tests"
 echo '== arm64: build'
 export CC=aarch64-linux-gnu-gcc CXX=aarch64-linux-gnu-g++ CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 # With the same packages and features, the program and the tests share their libraries.
-cargo build --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
-  --package=kbo-{cli,sha256,archive,transport} --bin kbo --test files >"$work/built"
-cargo test --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-archive/thorough \
-  --package=kbo-{cli,sha256,archive,transport} --lib --no-run >>"$work/built"
+cargo build --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-node/thorough \
+  --package=kbo-{cli,sha256,disk,kafka,archive,node} --bin kbo --test files >"$work/built"
+cargo test --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-node/thorough \
+  --package=kbo-{cli,sha256,disk,kafka,archive,node} --lib --no-run >>"$work/built"
 jq -r 'select(.profile.test) | .executable + " " + .target.name' "$work/built" |
   while read -r file name; do cp "$file" "$work/tests/${name/_/-}"; done
 cd "$work"
@@ -18,17 +18,17 @@ cd "$work"
 echo "== arm64: hashes and checksums execute ARM's instructions"
 executes() { qemu-aarch64 -cpu cortex-a72 -d in_asm -D /var/lab/executed "${@:2}" --quiet && grep -qw "$1" /var/lab/executed; }
 executes sha256h tests/kbo-sha256
-executes crc32cx tests/kbo-archive kafka::segment
+executes crc32cx tests/kbo-kafka files::segment
 
 echo '== arm64: boot'
 . "${0%/*}/machine.sh" "$2"
 
 echo '== arm64: tests of the crates'
-# The other unit tests of kbo-archive try crashes at each step, which takes ten minutes here and does not depend on the processor.
+# The other unit tests of kbo-node try crashes at each step, which takes ten minutes here and does not depend on the processor.
 node "cd ${CHECKOUT@Q} && /tests/kbo-sha256 --quiet &&
-  cd kbo-archive && /tests/kbo-archive --quiet {disk,format,kafka,node::writer,system}:: && /tests/files --quiet --skip mounted:: &&
-  cd ../kbo-transport && /tests/kbo-transport --quiet agent:: &&
-  /tests/kbo-transport --quiet --ignored agent::tests::{conforming::a_node_behind,streams}"
+  /tests/kbo-disk --quiet && /tests/kbo-kafka --quiet files:: && /tests/kbo-archive --quiet format:: &&
+  cd kbo-node && /tests/kbo-node --quiet {data::writer,agent}:: && /tests/files --quiet --skip mounted:: &&
+  /tests/kbo-node --quiet --ignored agent::tests::{conforming::a_node_behind,streams}"
 
 echo '== arm64: backup and restore'
 node /kafka.sh

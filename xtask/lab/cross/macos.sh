@@ -14,7 +14,7 @@ export PATH=$zig/bin:$PATH CC=$zig/cc CXX=$zig/c++ AR=$zig/ar ZIG_GLOBAL_CACHE_D
 
 cargo-zigbuild clippy --locked --ignore-rust-version --target $target --keep-going -p kbo-cli -p xtask -- -D warnings
 # The tests that the workflow runs on a Mac.
-cargo-zigbuild check --locked --ignore-rust-version --target $target --keep-going --profile test --lib --package=kbo-{core,certs,sha256,repository,archive}
+cargo-zigbuild check --locked --ignore-rust-version --target $target --keep-going --profile test --lib --package=kbo-{core,certs,sha256,repository,disk,archive}
 
 # FRAMEWORK CRATE: the linker only needs the names that a framework exports, and its crate declares them.
 stub() {

@@ -1,4 +1,4 @@
-//! Archiving, verifying and unpacking on this machine, compared with tar and zstd. Runs the benchmark of kbo-archive
+//! Archiving, verifying and unpacking on this machine, compared with tar and zstd. Runs the benchmark of kbo-node
 //! and parses its output.
 
 use anyhow::{Context, Result, bail};
@@ -16,13 +16,13 @@ const FIGURES: [(&str, &str, &str, f64); 3] = [
 ];
 
 pub(super) fn measure(table: &mut Table) -> Result<()> {
-    crate::say("bench: archiving on this machine (cargo bench -p kbo-archive)");
+    crate::say("bench: archiving on this machine (cargo bench -p kbo-node)");
     let output = super::cargo_bench("archive")?
         .stderr(std::process::Stdio::inherit())
         .output()
         .context("cannot run cargo bench")?;
     if !output.status.success() {
-        bail!("cargo bench -p kbo-archive failed ({})", output.status);
+        bail!("cargo bench -p kbo-node failed ({})", output.status);
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let printed: Vec<Value> = text
@@ -34,7 +34,7 @@ pub(super) fn measure(table: &mut Table) -> Result<()> {
             .iter()
             .find(|line| line["figure"] == name)
             .and_then(|line| line["value"].as_f64());
-        found.with_context(|| format!("the kbo-archive benchmark printed no {name}: {text}"))
+        found.with_context(|| format!("the kbo-node benchmark printed no {name}: {text}"))
     };
     for (step, name, peer, least) in FIGURES {
         let rate = value(&format!("{step}_mib_per_second"))?;

@@ -28,10 +28,10 @@ mod windows;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
-
-use crate::lab::{Kind, Lab};
 use kbo::Kbo;
 use table::Table;
+
+use crate::lab::{Kind, Lab};
 
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -227,7 +227,7 @@ fn cluster(args: &Args, table: &mut Table) -> Result<()> {
 
 /// A benchmark of a crate, before its arguments. With the same packages for all, Cargo builds their dependencies only once.
 fn cargo_bench(name: &str) -> Result<Command> {
-    crate::test::benchmark(name, &["--profile=bench", "-p", "kbo-cli", "-p", "kbo-archive"])
+    crate::test::benchmark(name, &["--profile=bench", "-p", "kbo-cli", "-p", "kbo-node"])
 }
 
 /// Returns the median; the upper one if the count is even.

@@ -45,7 +45,7 @@ setpriv --reuid 4321 env -i LD_LIBRARY_PATH=/dist/nss /usr/bin/kbo list 2>&1 | g
 cp /tmp/nsswitch.conf /etc/nsswitch.conf
 
 step "a manual page for every command"
-commands=$(kbo --help | sed -n '1,/^Options of/s/^  \([a-z][a-z-]*\).*/\1/p')
+commands=$(kbo help | sed -n '1,/^Exit codes/s/^  \([a-z][a-z-]*\).*/\1/p')
 [ "$(echo "$commands" | wc -l)" -ge 15 ]
 for command in "" $commands; do
     page=/usr/share/man/man1/kbo${command:+-$command}.1.gz

@@ -66,10 +66,9 @@ const OF_CONNECTIONS: [&str; 10] = [
 ];
 
 /// Further tasks, each with a guess of its minutes.
-const TASKS: [(&str, u64); 15] = [
+const TASKS: [(&str, u64); 14] = [
     ("manual", 25),
     ("manual --site", 5),
-    ("test --suite doc", 5),
     ("test --suite core", 2),
     ("test --suite s3", 8),
     ("test --suite dist", 5),

@@ -11,10 +11,10 @@ use crate::{lab, say};
 
 /// What is mutated: the file of this name, and the folder.
 pub(super) const PARTS: [&str; 5] = [
-    "kbo-core/src/machine",
-    "kbo-core/src/undo",
+    "kbo-core/src/run/machine",
+    "kbo-core/src/run/undo",
     "kbo-core/src/plan",
-    "kbo-core/src/retention",
+    "kbo-core/src/backups/retention",
     "kbo-archive/src/store/select",
 ];
 

@@ -16,34 +16,47 @@ use crate::{lab, say, tidy, unit};
 /// cases of the longest path that it begins with.
 const CASES: &[(&str, &[&str])] = &[
     ("kbo/", &["examples_of_the_library"]),
-    ("kbo/src/branch/", &["branches_serve_the_backup"]),
-    ("kbo-transport/src/branch/", &["branches_serve_the_backup"]),
+    ("kbo/src/sandboxes/branch/", &["branches_serve_the_backup"]),
+    ("kbo-sandbox/src/branch/", &["branches_serve_the_backup"]),
     ("packaging/languages/", &["packages_give"]),
-    ("kbo/src/seed/", &["captures_serve"]),
+    ("kbo/src/sandboxes/seed/", &["captures_serve"]),
     ("kbo-archive/src/store/capture/", &["captures_serve"]),
-    ("kbo/src/drill/", &["a_rehearsal_passes_a_sound"]),
-    ("kbo-transport/src/drill/", &["a_rehearsal_passes_a_sound"]),
-    ("kbo/src/onto/", &["a_copy_serves_clients"]),
-    ("kbo/src/replay/", &["replayed_topics"]),
+    ("kbo/src/sandboxes/drill/", &["a_rehearsal_passes_a_sound"]),
+    ("kbo-sandbox/src/", &["a_rehearsal_passes_a_sound"]),
+    ("kbo/src/runs/onto/", &["a_copy_serves_clients"]),
+    ("kbo/src/records/replay/", &["replayed_topics"]),
+    ("kbo-disk/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
+    (
+        "kbo-kafka/src/files/",
+        &["tar_zstd_and_sha256sum", "a_backup_under_load"],
+    ),
+    ("kbo-node/src/data/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
+    (
+        "kbo-node/src/agent/",
+        &["undone_by_the_nodes_themselves", "frozen_for_longer_than_the_grace"],
+    ),
     ("kbo-archive/src/", &["tar_zstd_and_sha256sum", "a_backup_under_load"]),
     (
         "kbo-core/src/orchestrator/restore/",
         &["restore_killed_in_the_window", "two_resets", "a_reused_segment"],
     ),
-    ("kbo-archive/src/node/snapshot/fence.rs", &["an_instant_backup"]),
+    ("kbo-node/src/data/snapshot/fence.rs", &["an_instant_backup"]),
     (
         "kbo-archive/src/store/",
         &["one_flipped_byte", "a_store_that_may_have_no_room"],
     ),
     ("kbo-certs/src/", &["a_renewed_secured_set"]),
-    ("kbo/src/certs/", &["a_renewed_secured_set"]),
-    ("kbo/src/init/", &["init_through_the_engine"]),
-    ("kbo/src/schedule/", &["cron_takes", "timers_and_their_sandbox"]),
-    ("kbo-transport/src/node/service/", &["a_service_is_found"]),
-    ("kbo-transport/src/node/pod/", &["a_statefulset"]),
+    ("kbo/src/setup/certs/", &["a_renewed_secured_set"]),
+    ("kbo/src/setup/init/", &["init_through_the_engine"]),
+    (
+        "kbo/src/monitoring/schedule/",
+        &["cron_takes", "timers_and_their_sandbox"],
+    ),
+    ("kbo-node/src/local/runner/service/", &["a_service_is_found"]),
+    ("kbo-node/src/local/runner/pod/", &["a_statefulset"]),
     ("kbo-transport/src/kubernetes/", &["a_statefulset"]),
     ("kbo-transport/src/carriers/kubernetes/", &["a_statefulset"]),
-    ("kbo-transport/src/survey/units.rs", &["a_service_is_found"]),
+    ("kbo-node/src/survey.rs", &["a_service_is_found"]),
     ("kbo-transport/src/engine_api/", &["the_docker_of_debian_13"]),
     ("kbo-cli/src/layout.rs", &["the_docker_of_debian_13"]),
     ("xtask/src/manual/", &["the_docker_of_debian_13"]),
@@ -56,7 +69,7 @@ const CASES: &[(&str, &[&str])] = &[
     ),
     ("kbo-core/src/container/", &["removed_containers", "does_not_come_up"]),
     (
-        "kbo-core/src/machine.rs",
+        "kbo-core/src/run/machine.rs",
         &["a_backup_under_load", "restore_killed_in_the_window"],
     ),
     (
@@ -73,9 +86,9 @@ const CASES: &[(&str, &[&str])] = &[
         &["a_backup_under_load", "restore_killed_in_the_window"],
     ),
     ("kbo-core/src/preflight/", &["check_and_status", "a_wrong_cluster_id"]),
-    ("kbo-core/src/retention.rs", &["old_backups_go"]),
-    ("kbo-core/src/ssh_config/", &["only_a_jump_host"]),
-    ("kbo-core/src/undo.rs", &["restore_killed_in_the_window", "ctrl_c"]),
+    ("kbo-core/src/backups/retention.rs", &["old_backups_go"]),
+    ("kbo-core/src/config/ssh_config/", &["only_a_jump_host"]),
+    ("kbo-core/src/run/undo.rs", &["restore_killed_in_the_window", "ctrl_c"]),
     (
         "kbo-transport/src/agent/",
         &["undone_by_the_nodes_themselves", "frozen_for_longer_than_the_grace"],
@@ -85,17 +98,17 @@ const CASES: &[(&str, &[&str])] = &[
         &["backups_into_a_repository", "incremental_backups"],
     ),
     ("kbo-transport/src/carriers/docker/", &["through_the_engine"]),
-    ("kbo-transport/src/kafka/", &["every_mechanism"]),
+    ("kbo-kafka/src/", &["every_mechanism"]),
     (
-        "kbo-transport/src/kafka/admin/",
+        "kbo-kafka/src/client/admin/",
         &["replayed_topics", "single_topics_come_back_exactly"],
     ),
-    ("kbo-transport/src/kafka/remote/", &["replayed_topics"]),
+    ("kbo-kafka/src/remote/", &["replayed_topics"]),
     (
-        "kbo-transport/src/node/",
+        "kbo-node/src/local/",
         &["removed_containers", "a_stopped_node_stays_stopped"],
     ),
-    ("kbo-transport/src/node/companion/", &["a_stack_goes_back"]),
+    ("kbo-node/src/local/companion/", &["a_stack_goes_back"]),
     ("kbo-core/src/plan/companions.rs", &["a_stack_goes_back"]),
     (
         "kbo-transport/src/carriers/ssh/",
@@ -258,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_change_touches_its_crate_and_all_that_are_built_on_it() {
-        let found = near(&["kbo-core/src/undo.rs", "docs/limits.md"]);
+        let found = near(&["kbo-core/src/run/undo.rs", "docs/limits.md"]);
         assert_eq!(names(&found.changed), ["kbo-core"]);
         assert_eq!(names(&found.users), ["kbo", "kbo-archive"]);
         assert_eq!(found.cases, ["ctrl_c", "restore_killed_in_the_window"]);

@@ -42,8 +42,26 @@ const RULES: &[Rule] = &[
         never: &[],
     },
     Rule {
-        name: "kbo-archive",
+        name: "kbo-disk",
         may: &["kbo-core", "kbo-sha256"],
+        never: &[
+            "ssh2",
+            "bollard",
+            "kafka-protocol",
+            "openssl",
+            "clap",
+            "figment",
+            "tokio",
+        ],
+    },
+    Rule {
+        name: "kbo-kafka",
+        may: &["kbo-core", "kbo-disk", "kbo-certs"],
+        never: &["ssh2", "bollard", "clap", "figment"],
+    },
+    Rule {
+        name: "kbo-archive",
+        may: &["kbo-disk", "kbo-kafka", "kbo-core", "kbo-sha256"],
         never: &["ssh2", "bollard", "kafka-protocol", "openssl", "clap", "figment"],
     },
     Rule {
@@ -53,17 +71,44 @@ const RULES: &[Rule] = &[
     },
     Rule {
         name: "kbo-repository",
-        may: &["kbo-core", "kbo-archive"],
+        may: &["kbo-disk", "kbo-core", "kbo-archive"],
         never: &["ssh2", "bollard", "kafka-protocol", "clap", "figment"],
     },
     Rule {
         name: "kbo-transport",
-        may: &["kbo-core", "kbo-archive", "kbo-certs"],
-        never: &["clap", "figment", "indicatif"],
+        may: &["kbo-core", "kbo-disk", "kbo-kafka", "kbo-archive"],
+        never: &["kafka-protocol", "clap", "figment"],
+    },
+    Rule {
+        name: "kbo-node",
+        may: &[
+            "kbo-core",
+            "kbo-sha256",
+            "kbo-disk",
+            "kbo-kafka",
+            "kbo-archive",
+            "kbo-transport",
+        ],
+        never: &["ssh2", "kafka-protocol", "clap", "figment"],
+    },
+    Rule {
+        name: "kbo-sandbox",
+        may: &[
+            "kbo-core",
+            "kbo-disk",
+            "kbo-kafka",
+            "kbo-archive",
+            "kbo-transport",
+            "kbo-node",
+        ],
+        never: &["ssh2", "kafka-protocol", "clap", "figment"],
     },
     Rule {
         name: "kbo",
         may: &[
+            "kbo-disk",
+            "kbo-kafka",
+            "kbo-sandbox",
             "kbo-core",
             "kbo-archive",
             "kbo-certs",
@@ -75,12 +120,25 @@ const RULES: &[Rule] = &[
     },
     Rule {
         name: "kbo-cli",
-        may: &["kbo", "kbo-core", "kbo-archive", "kbo-certs", "kbo-transport"],
+        may: &[
+            "kbo-disk",
+            "kbo-kafka",
+            "kbo-node",
+            "kbo-repository",
+            "kbo-sandbox",
+            "kbo",
+            "kbo-core",
+            "kbo-archive",
+            "kbo-certs",
+            "kbo-transport",
+        ],
         never: &["ssh2", "bollard", "zstd", "tar"],
     },
     Rule {
         name: "kbo-fuzz",
         may: &[
+            "kbo-kafka",
+            "kbo-node",
             "kbo",
             "kbo-core",
             "kbo-archive",
@@ -197,9 +255,10 @@ fn edges(metadata: &Value) -> Vec<String> {
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let on = dependency["name"].as_str().unwrap_or("?");
-            // Tests may use all crates except those above their own in the hierarchy. kbo-testing is allowed for all.
+            // Tests may use all crates except those above their own in the hierarchy. kbo-testing is allowed for all, and so is
+            // kbo-node, which writes real archives.
             let in_tests = dependency["kind"] == "dev";
-            let is_for_tests = in_tests && on == "kbo-testing";
+            let is_for_tests = in_tests && (on == "kbo-testing" || on == "kbo-node" && name != "kbo-core");
             let upwards = ours.contains(&on) && on != name && !rule.may.contains(&on) && !is_for_tests;
             if upwards || (!in_tests && rule.never.contains(&on)) {
                 findings.push(format!("{name} must not depend on {on}"));

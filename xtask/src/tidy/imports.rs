@@ -12,7 +12,11 @@ use super::crates::reaches;
 const ABOVE: [&str; 6] = ["answer", "apart", "args", "commands", "menu", "open"];
 
 /// The crates below the library.
-const LOWER: [&str; 5] = [
+const LOWER: [&str; 9] = [
+    "kbo_disk",
+    "kbo_kafka",
+    "kbo_node",
+    "kbo_sandbox",
     "kbo_core",
     "kbo_archive",
     "kbo_certs",
@@ -24,7 +28,7 @@ const LOWER: [&str; 5] = [
 const HIDDEN_PROCESSES: &str = "kbo-cli/src/commands/agent.rs";
 
 /// The crates whose folders are layers.
-const LAYERED: [&str; 2] = ["kbo-archive", "kbo-transport"];
+const LAYERED: [&str; 5] = ["kbo-archive", "kbo-kafka", "kbo-node", "kbo-sandbox", "kbo-transport"];
 
 /// A source file, without its comments and tests.
 struct Source<'a> {
@@ -75,9 +79,8 @@ fn circles(package: &str, sources: &[Source]) -> Vec<String> {
         if modules.contains(used) {
             reaches(&arrows, used, module).then(|| format!("{path}: crate::{used} leads back to crate::{module}"))
         } else {
-            // A re-export would hide a circle. These two depend on no folder.
-            (!["Error", "random"].contains(&used))
-                .then(|| format!("{path}: crate::{used} is a re-export; import it from its folder"))
+            // A re-export would hide a circle. This one depends on no folder.
+            (used != "random").then(|| format!("{path}: crate::{used} is a re-export; import it from its folder"))
         }
     });
     findings.collect()

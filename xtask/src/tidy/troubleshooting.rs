@@ -30,17 +30,10 @@ pub(super) fn check(root: &Path, tracked: &[String]) -> Result<Vec<String>> {
 
 /// Whether the file belongs to kbo itself, and not to its tests.
 fn is_source(name: &str) -> bool {
-    let ours = [
-        "kbo/src/",
-        "kbo-core/src/",
-        "kbo-archive/src/",
-        "kbo-repository/src/",
-        "kbo-transport/src/",
-        "kbo-cli/src/",
-        "kbo-certs/src/",
-    ];
     name.ends_with(".rs")
-        && ours.iter().any(|folder| name.starts_with(folder))
+        && name
+            .split_once("/src/")
+            .is_some_and(|(package, _)| package.starts_with("kbo") && package != "kbo-testing")
         && !name.contains("/tests")
         && !name.contains("/testing/")
 }

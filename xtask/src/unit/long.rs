@@ -53,8 +53,8 @@ pub(crate) const LONG: &[Long] = &[
     larger(REPOSITORY, "reusing::random_histories", "KBO_HISTORIES", "1000"),
     larger(REPOSITORY, "histories::random_histories", "KBO_HISTORIES", "1000"),
     // Damage, or a crash, at every place in turn.
-    long("kbo-archive/sources", "files::tests::a_failure_at_any_step"),
-    long("kbo-archive/sources", "files::tests::a_filesystem_that_cannot_exchange"),
+    long("kbo-node/sources", "files::tests::a_failure_at_any_step"),
+    long("kbo-node/sources", "files::tests::a_filesystem_that_cannot_exchange"),
     long("kbo-archive/sources", "topics::tests::a_flipped_byte"),
     long("kbo-archive/store", "seeking::damage_to_the_seek_table"),
     long("kbo-archive/store", "store_verify::every_byte"),

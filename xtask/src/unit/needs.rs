@@ -18,9 +18,9 @@ const ZONES: Need = Program("/usr/share/zoneinfo/Europe/Berlin");
 /// The test program, a need, and parts of the names of the tests that have it. No part stands for the whole program.
 #[rustfmt::skip]
 const NEEDS: &[(&str, Need, &str)] = &[
-    ("kbo-archive/files", Program("python3"), "every_change_between_the_copy_and_the_freeze"),
-    ("kbo-archive/files", Program("zstd"), "tar_and_zstd_alone"),
-    ("kbo-archive/sources", Lab, "parked_data_come_back_after_a_start"),
+    ("kbo-node/files", Program("python3"), "every_change_between_the_copy_and_the_freeze"),
+    ("kbo-node/files", Program("zstd"), "tar_and_zstd_alone"),
+    ("kbo-node/sources", Lab, "parked_data_come_back_after_a_start"),
     ("kbo-archive/store", Program("zstd"), "the_document_restores_a_backup stock_tools_unpack_it tar_and_sha256sum_read"),
     ("kbo-certs/library", Program("openssl"), "keys:: a_signature_of_rsassa_pss_with_any_salt joined_der_and_pkcs7"),
     ("kbo-certs/library", Program("ssh-keygen"), "a_key_of_openssh_s_own_form"),
@@ -28,10 +28,11 @@ const NEEDS: &[(&str, Need, &str)] = &[
     ("kbo-cli/program", Program("kill"), "endings:: hooks::an_interrupted_kbo menu:: store_process::"),
     ("kbo-cli/program", Program("ssh-keygen"), "a_passphrase_that_the_menu ctrl_c_at_a_passphrase"),
     ("kbo-cli/program", Program("zstd"), "the_report_has_the_topics"),
-    ("kbo-transport/agent_process", Program("kill"), ""),
+    ("kbo-node/agent_process", Program("kill"), ""),
     ("kbo-transport/docker_carrier", Lab, ""),
-    ("kbo-transport/sources", Lab, "the_class_file_was_compiled the_jar_is_made_of_its_source"),
-    ("kbo-transport/sources", Program("python3"), "a_client_that_vanishes_in_the_window who_takes_over_in_time a_crashed_agents_duty"),
+    ("kbo-node/sources", Lab, "the_jar_is_made_of_its_source"),
+    ("kbo-sandbox/sources", Lab, "the_class_file_was_compiled"),
+    ("kbo-node/sources", Program("python3"), "a_client_that_vanishes_in_the_window who_takes_over_in_time a_crashed_agents_duty"),
     ("kbo-transport/sources", Program("ssh-keygen"), "ssh::certificate::tests::"),
     ("kbo-transport/ssh_carrier", Lab, ""),
     ("kbo/sources", Program("systemd-analyze"), "systemd_itself_is_asked systemd_comes_when_cron_would what_systemctl_refuses"),

@@ -4,13 +4,14 @@ use std::io::{Read, Write};
 use std::ops::Range;
 
 use kbo_core::manifest::{Hashed, Sha256};
+use kbo_disk::error::Error;
+use kbo_disk::hash;
+use kbo_disk::hash::Hasher;
 use zstd::bulk::Decompressor;
 
 use super::records::{Record, Records};
 use super::sum::Sum;
 use super::{Chunk, compare, damaged};
-use crate::disk::hash::{self, Hasher};
-use crate::error::Error;
 use crate::format::tar::{BLOCK, padding};
 
 /// Writes the tar of an archive whose [`MAGIC`](super::MAGIC) has been read, and checks every chunk on the way. Returns the size of the

@@ -28,20 +28,21 @@ use std::io::{self, Read};
 
 use kbo_core::manifest::Sha256;
 use kbo_core::text::counted;
+use kbo_disk::error::Error;
+use kbo_disk::hash;
+use kbo_disk::hash::{Hasher, Pieces, measure_numbered};
 use zstd::zstd_safe::find_frame_compressed_size;
 
 pub use self::join::join;
 pub use self::outline::Outline;
 pub use self::records::{Chunk, Record, Records, Writer};
 pub use self::selection::{SelectionWriter, write_catalog};
-use crate::disk::hash::{self, Hasher, Pieces, measure_numbered};
-use crate::error::Error;
 
 /// The first bytes of such a stream. No archive begins with them.
 pub const MAGIC: [u8; 6] = *b"kbo\0c1";
 
 /// The fastest level of zstd. What Kafka has not compressed becomes small enough, and the rest costs next to nothing.
-pub(crate) const LEVEL: i32 = 1;
+pub const LEVEL: i32 = 1;
 
 /// The largest window that every zstd has to support, as it is in the header of a frame: 8 MiB.
 const WINDOW: u8 = (23 - 10) << 3;
@@ -84,7 +85,6 @@ pub fn check_with(chunk: Chunk, frame: &[u8], mut update: impl FnMut(&mut Hasher
 }
 
 /// Like [`check_with`] for several frames, which share the lanes of the hash.
-#[doc(hidden)]
 pub fn check_each(frames: &[(Chunk, &[u8])], update: impl FnMut(Pieces<'_>)) -> Vec<Result<(), Error>> {
     let mut longest_first = Vec::from_iter(frames.iter().enumerate());
     longest_first.sort_by_key(|(_, (chunk, _))| Reverse(chunk.length));

@@ -4,9 +4,9 @@ use std::io::{self, Read, Write};
 
 use kbo_core::manifest::Sha256;
 use kbo_core::text::counted;
+use kbo_disk::error::Error;
 
 use super::{MAGIC, Outline};
-use crate::error::Error;
 use crate::format::chunk;
 use crate::format::tar::Item;
 
@@ -98,7 +98,7 @@ impl<W: Write> Writer<W> {
         self.out.flush()
     }
 
-    pub(crate) fn get_mut(&mut self) -> &mut W {
+    pub fn get_mut(&mut self) -> &mut W {
         &mut self.out
     }
 

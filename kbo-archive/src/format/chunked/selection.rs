@@ -82,7 +82,7 @@ impl<'a, W: Write> SelectionWriter<'a, W> {
         }
         let rest = &bytes[usize::try_from(std::mem::take(&mut self.skipped)).map_err(io::Error::other)?..];
         let chunk = Chunk {
-            id: crate::disk::hash::of(rest),
+            id: kbo_disk::hash::of(rest),
             length: u32::try_from(rest.len()).map_err(io::Error::other)?,
         };
         self.chunk(chunk, &compress(rest)?)

@@ -6,10 +6,10 @@ use std::io;
 
 use kbo_core::manifest::{ArchiveRecord, FileKind, FileRecord, Sha256};
 use kbo_core::text::counted;
+use kbo_disk::error::{Error, Findings};
 use kbo_sha256::Hasher;
 
 use super::{Entries, Finding, Handler};
-use crate::error::{Error, Findings};
 use crate::format::paths;
 use crate::format::tar::{HeaderError, Item, Reader};
 
@@ -99,7 +99,7 @@ impl<'a, 'e> Checker<'a, 'e> {
             input,
             recorded: ListCursor::new(archive, entries, is_sorted)?,
             handler,
-            findings: Findings::new(),
+            findings: Findings::default(),
         })
     }
 

@@ -1,4 +1,4 @@
-//! Reads archives: to verify every hash and header against the file list, or to unpack them ([`crate::node::stage`]).
+//! Reads archives: to verify every hash and header against the file list, or to unpack them (`kbo_node::data::stage`).
 //!
 //! The caller's thread reads, hashes and decompresses the source. A second thread parses the tar and hashes the files.
 
@@ -11,11 +11,11 @@ use kbo_core::manifest::{ArchiveRecord, FileRecord, Hashed, Sha256};
 use kbo_core::ports::data::reuse::Delivery;
 use kbo_core::ports::node::StageRequest;
 use kbo_core::text::counted;
+use kbo_disk::error::Error;
+use kbo_disk::hash::Hasher;
+use kbo_disk::pipe::{Drain, Feed, Filler, pipe};
 
 use self::checker::Checker;
-use crate::disk::hash::Hasher;
-use crate::disk::pipe::{Drain, Feed, Filler, pipe};
-use crate::error::Error;
 use crate::format::chunked::{self, MAGIC};
 use crate::format::tar::{Item, Reader};
 
@@ -172,8 +172,8 @@ pub(crate) fn unpack(
     })
 }
 
-/// Like [`unpack`], for an archive as a node receives it: whole, or in chunks.
-pub(crate) fn unpack_received(
+/// Like `unpack`, for an archive as a node receives it: whole, or in chunks.
+pub fn unpack_received(
     request: &StageRequest,
     handler: &mut dyn Handler,
     source: &mut dyn Read,
@@ -264,7 +264,7 @@ fn hand_over(input: &mut Reader, handler: &mut dyn Handler) -> Result<(), Error>
 }
 
 /// Receives the entries of an archive.
-pub(crate) trait Handler: Send {
+pub trait Handler: Send {
     fn begin(&mut self, _item: &Item) -> Result<(), Error> {
         Ok(())
     }

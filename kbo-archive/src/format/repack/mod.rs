@@ -7,10 +7,10 @@ mod relist;
 use std::io::{self, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileList, Hashed};
+use kbo_disk::error::Error;
+use kbo_disk::pipe::{Drain, pipe};
 
 use self::relist::ListBuilder;
-use crate::disk::pipe::{Drain, pipe};
-use crate::error::Error;
 use crate::format::chunk::{CutKey, Cutter};
 use crate::format::encoder::{Encoder, Options};
 use crate::format::tar::{BLOCK, Reader, padding};

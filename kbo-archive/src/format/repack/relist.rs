@@ -3,9 +3,9 @@
 use std::io::{Cursor, Read, Write};
 
 use kbo_core::manifest::{ArchiveRecord, FileList, Sha256};
+use kbo_disk::error::Error;
 use kbo_sha256::Hasher;
 
-use crate::error::Error;
 use crate::format::file_list::InMemory;
 use crate::format::index_frame;
 use crate::format::reader::{Handler, copy_tar};

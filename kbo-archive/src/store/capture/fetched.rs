@@ -1,9 +1,8 @@
 //! Splits the answer to a fetch into its batches.
 
 use kbo_core::ports::topics::PartitionName;
-
-use crate::error::Error;
-use crate::kafka::segment::{HEADER, Header};
+use kbo_disk::error::Error;
+use kbo_kafka::files::segment::{HEADER, Header};
 
 /// The shortest message of any format, in bytes.
 const SHORTEST: usize = 26;

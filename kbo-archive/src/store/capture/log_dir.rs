@@ -10,17 +10,17 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{COMMITS, Committed, Metadata, Picture};
+use kbo_core::topics::{COMMITS, ClusterContents, Committed, Metadata};
+use kbo_disk::error::Error;
+use kbo_disk::hash;
+use kbo_kafka::files::checkpoint::Offsets;
+use kbo_kafka::files::encoding::batch;
+use kbo_kafka::files::metadata::{Broker, Image, OneNode, Partition, Topic, Uuid};
+use kbo_kafka::files::segment::{Keep, Verifier};
+use kbo_kafka::files::trim::part_of;
 
 use super::fetched::{batches, no_batch};
-use crate::disk::hash;
-use crate::error::Error;
-use crate::kafka::checkpoint::Offsets;
-use crate::kafka::encoding::batch;
-use crate::kafka::metadata::{Broker, Image, OneNode, Partition, Topic, Uuid};
-use crate::kafka::segment::{Keep, Verifier};
-use crate::kafka::trim::part_of;
-use crate::node::writer::memory::Entries;
+use crate::format::writer::memory::Entries;
 
 /// A tar has a file's size before its content, so a segment is in memory until it is complete.
 const SEGMENT: usize = 16 << 20;
@@ -170,7 +170,7 @@ impl<'a, 'b> LogDir<'a, 'b> {
     pub(super) fn finish(self) -> Result<Metadata, Error> {
         const LOG: &str = "__cluster_metadata-0";
         let (metadata, end) = (self.image.metadata(), self.image.end + 1);
-        let (name, snapshot) = OneNode::of(self.image, &Picture::default()).snapshot_with_replicas();
+        let (name, snapshot) = OneNode::of(self.image, &ClusterContents::default()).snapshot_with_replicas();
         self.entries.folder(LOG)?;
         self.entries.file(&format!("{LOG}/{name}"), &snapshot)?;
         self.entries.file(&format!("{LOG}/{end:020}.log"), &[])?;

@@ -23,17 +23,17 @@ use kbo_core::manifest::{
 };
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{MANIFEST, SUMS, checksums};
+use kbo_disk::error::Error;
+use kbo_disk::hash;
+use kbo_disk::write_behind::Appender;
+pub use log_dir::{LogDir, PartitionLog};
+pub use spool::{Spool, Spooled};
 
 use super::document::print_manifest;
 use super::durable::{format, io as failed};
 use super::transfer::{Unfinished, opened};
-use crate::disk::hash;
-use crate::disk::write_behind::Appender;
-use crate::error::Error;
 use crate::format::tar::{BLOCK, Item, ItemKind, padding};
-use crate::node::writer::memory;
-pub use log_dir::{LogDir, PartitionLog};
-pub use spool::{Spool, Spooled};
+use crate::format::writer::memory;
 
 /// Where the archive begins.
 const HEAD: usize = 8 << 10;
@@ -150,7 +150,7 @@ fn sweep(own: &Path) {
         .map(|entry| entry.path())
         .filter(|other| without_pid(other) == without_pid(own))
     {
-        let (file, mut first) = (crate::disk::regular::open(&other), [1]);
+        let (file, mut first) = (kbo_disk::regular::open(&other), [1]);
         if file.is_ok_and(|file| file.read_exact_at(&mut first, 0).is_ok() && first == [0] && file.try_lock().is_ok()) {
             let _ = std::fs::remove_file(other);
         }

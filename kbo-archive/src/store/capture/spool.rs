@@ -13,12 +13,12 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use kbo_core::ports::topics::PartitionName;
+use kbo_disk::error::{At, Error};
+use kbo_kafka::files::records::records_of;
+use kbo_kafka::files::segment::{CONTROL, TRANSACTIONAL};
 
 use super::PartitionLog;
 use super::fetched::{Batch, batches, no_batch};
-use crate::error::{At, Error};
-use crate::kafka::records::records_of;
-use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
 
 /// The key of a marker that aborts: its version and its type.
 const ABORT: [u8; 4] = [0; 4];

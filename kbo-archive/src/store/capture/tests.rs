@@ -3,15 +3,15 @@
 use std::ops::Range;
 
 use kbo_core::ports::topics::PartitionName;
+use kbo_kafka::files::encoding::record;
+use kbo_kafka::files::records::records_of;
+use kbo_kafka::files::segment::{CODEC, CONTROL, HEADER, TRANSACTIONAL, array};
+use kbo_kafka::files::trim::compressed;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::fetched::batches;
 use super::*;
-use crate::kafka::encoding::record;
-use crate::kafka::records::records_of;
-use crate::kafka::segment::{CODEC, CONTROL, HEADER, TRANSACTIONAL, array};
-use crate::kafka::trim::compressed;
 use crate::store::OpenBackup;
 use crate::topics::{Files, Opened, Watch};
 
@@ -78,7 +78,7 @@ fn seen(log: &[u8]) -> Vec<Seen> {
         let (header, bytes) = (batch.header.unwrap(), batch.bytes[..HEADER].try_into().unwrap());
         let sequence = i32::from_be_bytes(array(bytes, 53)).wrapping_add(header.last_offset_delta) & i32::MAX;
         let of_batch = (header.attributes, header.producer, batch.last, sequence);
-        let mut each = |record: &crate::topics::Record<'_>| {
+        let mut each = |record: &kbo_kafka::files::records::Record<'_>| {
             all.push((
                 record.offset,
                 record.timestamp,

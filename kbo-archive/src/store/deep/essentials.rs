@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kbo_core::manifest::DirRecord;
+use kbo_kafka::files::metadata::gap;
+use kbo_kafka::files::rules::{DirClass, dir_class, segment_file};
 
 use super::Findings;
-use crate::kafka::metadata::gap;
-use crate::kafka::rules::{DirClass, dir_class, segment_file};
 
 /// What has passed of an archive. Log dirs are given by their index.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Checks a segment's indexes against its log. An `.index` has entries of relative offset (i32) and position (i32), a
 //! `.timeindex` of timestamp (i64) and relative offset (i32).
 
-use crate::kafka::segment::RecordBatch;
+use kbo_kafka::files::segment::RecordBatch;
 
 /// Bytes of an `.index` that are kept until its log has been read. Kafka's limit is 10 MiB; of a larger one only the
 /// beginning is checked.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use kbo_core::ports::node::CleanDir;
+use kbo_kafka::files::checkpoint::Offsets;
+use kbo_kafka::files::rules::{CLEAN_SHUTDOWN, HIGH_WATERMARKS, broker_epoch};
 
 use super::{Findings, Text};
-use crate::kafka::checkpoint::Offsets;
-use crate::kafka::rules::{CLEAN_SHUTDOWN, HIGH_WATERMARKS, broker_epoch};
 
 /// Checkpoints whose offsets cannot be beyond the end of a log, and what each offset is.
 const WITHIN: [(&str, &str); 3] = [

@@ -19,20 +19,19 @@ mod replica;
 
 use std::collections::BTreeMap;
 
+use essentials::Essentials;
 use kbo_core::ids::NodeName;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::text::counted;
+use kbo_disk::error::{Error, Findings};
+use kbo_kafka::files::rules::{DirClass, dir_class};
+use log_dir::LogDir;
+use partition::Partition;
+use replica::{Replica, difference};
 
-use crate::error::{Error, Findings};
 use crate::format::paths;
 use crate::format::reader::Handler;
 use crate::format::tar::{Item, ItemKind};
-use crate::kafka::rules::{DirClass, dir_class};
-use essentials::Essentials;
-use log_dir::LogDir;
-use partition::Partition;
-
-use replica::{Replica, difference};
 
 /// Longest checkpoint that is read. A hundred thousand partitions take a few megabytes.
 const LONGEST_TEXT: usize = 32 << 20;
@@ -124,7 +123,7 @@ impl<'a> Walk<'a> {
             essentials: node.is_none_or(|node| !node.degraded).then(Essentials::default),
             partition: None,
             passing: Consumer::Nobody,
-            findings: Findings::new(),
+            findings: Findings::default(),
             replicas: vec![],
         }
     }
@@ -238,8 +237,9 @@ impl Text {
 
 #[cfg(test)]
 mod tests {
+    use kbo_kafka::files::segment::RecordBatch;
+
     use super::*;
-    use crate::kafka::segment::RecordBatch;
 
     /// A replica with one batch for each letter.
     fn replica(letters: &str) -> Replicas {

@@ -1,13 +1,13 @@
 //! The files of a partition, in the order of their names.
 
-use super::StopKind;
+use kbo_kafka::files::epochs::Epochs;
+use kbo_kafka::files::rules::{DirClass, segment_file};
+use kbo_kafka::files::segment::Verifier;
+
 use super::indexes::{OffsetIndex, TimeIndex, Times};
 use super::producers::Producers;
 use super::replica::Replica;
-use super::{Findings, Text};
-use crate::kafka::epochs::Epochs;
-use crate::kafka::rules::{DirClass, segment_file};
-use crate::kafka::segment::Verifier;
+use super::{Findings, StopKind, Text};
 
 /// The partition whose files are being read.
 #[derive(Debug)]

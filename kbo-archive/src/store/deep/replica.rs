@@ -8,7 +8,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use crate::kafka::segment::RecordBatch;
+use kbo_kafka::files::segment::RecordBatch;
 
 /// An offset at distance `d` from the end is kept if it is a multiple of `d / FINENESS`.
 const FINENESS: i64 = 16;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kbo_core::config::repository::Repository;
 use kbo_core::ids::ClusterName;
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 
 use super::client::ProcessStore;
 use super::wire::Call;

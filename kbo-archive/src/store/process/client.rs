@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kbo_core::cancel::{Cancel, Urgency};
+use kbo_core::backups::health::Verdict;
 use kbo_core::config::repository::Repository;
-use kbo_core::health::Verdict;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{BackupKind, FileRecord, Manifest};
 use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
+use kbo_core::run::cancel::{Cancel, Urgency};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::process::{Child, Command};

@@ -1,13 +1,13 @@
 //! The client side of the locks, the journals and the notes.
 
 use async_trait::async_trait;
-use kbo_core::hold::Restores;
+use kbo_core::backups::last_run::{LastRuns, RunKind, RunRecord};
+use kbo_core::backups::lineage::Acceptance;
 use kbo_core::ids::{ClusterId, ClusterName, RunId};
-use kbo_core::last_run::{LastRuns, RunKind, RunRecord};
-use kbo_core::lineage::Acceptance;
 use kbo_core::ports::control::{Control, LockOwner, StoreLock};
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
+use kbo_core::restore::hold::Restores;
 
 use super::client::ProcessStore;
 use super::handles::{ProcessJournal, ProcessLock};

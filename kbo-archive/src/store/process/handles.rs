@@ -7,12 +7,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use kbo_core::ids::{BackupId, RunId};
-use kbo_core::journal::Entry;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::journal::Journal;
-use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, LockOwner, StoreError, StoreLock, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
+use kbo_core::run::journal::Entry;
 use serde::de::DeserializeOwned;
 
 use super::client::{Connection, Window, answered};
@@ -142,17 +141,7 @@ impl ByteSink for ProcessArchive {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.inquire(Inquiry::Chunks(query)).await?.try_into()
-    }
-
-    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
-        let response = self
-            .handle
-            .call(|archive| Call::Ask {
-                archive,
-                query: inquiry,
-            })
-            .await;
+        let response = self.handle.call(|archive| Call::Ask { archive, query }).await;
         // If the archive could not be written, that is the cause.
         response.map_err(|error| streamed(self.window.failure().unwrap_or(error)))
     }

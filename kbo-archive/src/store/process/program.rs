@@ -25,6 +25,9 @@ impl StoreProgram {
     /// # Errors
     /// Fails if the system does not reveal the path of the executable.
     pub fn own() -> io::Result<Self> {
-        Ok(Self::new(crate::system::own_path()?, [OsString::from("store-agent")]))
+        Ok(Self::new(
+            kbo_disk::system::own_path()?,
+            [OsString::from("store-agent")],
+        ))
     }
 }

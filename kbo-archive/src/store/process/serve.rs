@@ -11,9 +11,8 @@ use kbo_core::config::repository::Repository;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::control::Control;
 use kbo_core::ports::journal::Journal;
-use kbo_core::ports::query::Inquiry;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, StoreLock, Stored};
-use kbo_core::ports::stream::{ByteSource, StreamError};
+use kbo_core::ports::stream::{ByteSource, Query, StreamError};
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -36,7 +35,7 @@ pub struct Services {
 enum Part {
     Piece(Bytes),
     /// A question about chunks, with the number of the call that waits for the answer.
-    Query(u64, Inquiry),
+    Query(u64, Query),
     /// The end of the archive, with the number of the call that waits for it.
     Finish(u64),
 }
@@ -366,7 +365,7 @@ async fn write_archive(
                 }
             }
             Part::Query(number, query) => {
-                let response = file.inquire(query).await.map_err(StoreError::from);
+                let response = file.ask(query).await.map_err(StoreError::from);
                 answer(&out, number, response.and_then(json));
             }
             Part::Finish(number) => {

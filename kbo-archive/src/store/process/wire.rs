@@ -9,18 +9,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kbo_core::backups::health::Verdict;
+use kbo_core::backups::last_run::{RunKind, RunRecord};
+use kbo_core::backups::lineage::Acceptance;
 use kbo_core::config::repository::Repository;
-use kbo_core::health::Verdict;
-use kbo_core::hold::Restores;
 use kbo_core::ids::{BackupId, ClusterId, ClusterName, RunId};
-use kbo_core::journal::Entry;
-use kbo_core::last_run::{RunKind, RunRecord};
-use kbo_core::lineage::Acceptance;
 use kbo_core::manifest::{BackupKind, Manifest, Sha256};
 use kbo_core::ports::data::reuse::Selection;
-use kbo_core::ports::query::Inquiry;
 use kbo_core::ports::store::{LockOwner, Pin};
-use kbo_core::ports::stream::CutKey;
+use kbo_core::ports::stream::{CutKey, Query};
+use kbo_core::restore::hold::Restores;
+use kbo_core::run::journal::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -205,7 +204,7 @@ calls! {
     Begin { id: BackupId, kind: BackupKind } => AfterLock, "begin the backup";
     Create { writer: u64, archive: String } => Quick, "create an archive";
     /// A question about the chunks of an archive. Answered after the data that were sent before.
-    Ask { archive: u64, query: Inquiry } => Slow, "look for chunks";
+    Ask { archive: u64, query: Query } => Slow, "look for chunks";
     Finish { archive: u64 } => Slow, "sync an archive";
     Publish { writer: u64, manifest: Box<Manifest> } => Slow, "commit the backup";
     /// This one may still take effect when the disk answers, after the run has failed.

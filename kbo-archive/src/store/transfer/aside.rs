@@ -11,7 +11,7 @@ use bytes::Bytes;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::{StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, StreamError};
-use kbo_core::report::chain;
+use kbo_core::run::report::chain;
 use kbo_sha256::Hasher;
 
 use super::fits;

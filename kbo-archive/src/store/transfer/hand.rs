@@ -92,7 +92,7 @@ impl Source {
         let names = names.chain(manifest.archives.iter().map(|archive| archive.name.as_str()));
         let open = |name: &str| {
             let path = dir.join(name);
-            let file = crate::disk::regular::open(&path).map_err(|error| match error.kind() {
+            let file = kbo_disk::regular::open(&path).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => format(&path, "the backup is damaged: the file is missing"),
                 _ => failed("open", &path)(error),
             })?;

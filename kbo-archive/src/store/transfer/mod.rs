@@ -14,21 +14,20 @@ mod unpack;
 use std::path::Path;
 use std::sync::Arc;
 
-use kbo_core::cancel::Cancel;
-use kbo_core::ids::BackupName;
-use kbo_core::manifest::{ArchiveRecord, Manifest};
-use kbo_core::ports::store::{Pin, StoreError};
-use kbo_core::ports::stream::StreamError;
-
-use crate::format::encoder::Options;
-
 pub(super) use export::{Unfinished, opened};
 pub use export::{export, export_to_file};
 pub(super) use hand::hand_out;
 pub use import::import;
+use kbo_core::ids::BackupName;
+use kbo_core::manifest::{ArchiveRecord, Manifest};
+use kbo_core::ports::store::{Pin, StoreError};
+use kbo_core::ports::stream::StreamError;
+use kbo_core::run::cancel::Cancel;
 pub use recode::{recode_into, recode_with_list};
 pub(super) use unpack::locate;
 pub use unpack::{Receiver, unpack};
+
+use crate::format::encoder::Options;
 
 /// Called with an archive and the number of its bytes transferred so far.
 type OnProgress = Arc<dyn Fn(&ArchiveRecord, u64) + Send + Sync>;

@@ -10,13 +10,13 @@ use kbo_core::manifest::{ArchiveRecord, FileList, FileRecord, Hashed, Manifest, 
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::ports::whole::{ExportSink, export_documents};
+use kbo_disk::error::Error;
 use kbo_sha256::Hasher;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Transfer;
 use super::aside::Aside;
-use crate::error::Error;
 use crate::format::encoder::Options;
 use crate::format::file_list;
 use crate::format::repack::recode;

@@ -14,11 +14,11 @@ use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, OLDEST_FORMAT,
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::{Pin, StoreError, Stored};
 use kbo_core::text::counted;
+use kbo_disk::pipe::{Filler, pipe};
+use kbo_disk::section::Section;
 use sha2::Digest;
 
 use super::Transfer;
-use crate::disk::pipe::{Filler, pipe};
-use crate::disk::section::Section;
 use crate::format::tar::{HeaderError, Item, ItemKind, Reader, padding};
 use crate::store::document::{self, Lists, MANIFEST, PIN, SUMS};
 use crate::store::durable::{format, io as failed};

@@ -16,22 +16,22 @@ use kbo_core::manifest::ArchiveRecord;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::preflight::Finding;
 use kbo_core::text::some_of;
-use kbo_core::topics::Picture;
+use kbo_core::topics::ClusterContents;
+use kbo_disk::error::Error;
+use kbo_kafka::files::metadata::{Moves, uuid};
+use kbo_kafka::files::records::records;
+use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, Verifier};
 
 use super::scan::{Scan, Scans};
-use crate::error::Error;
 use crate::format::chunk::has_batches;
 use crate::format::paths;
-use crate::kafka::metadata::{Moves, uuid};
-use crate::kafka::records::records;
-use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, Verifier};
 use crate::topics::look::{METADATA, holdings, within};
 use crate::topics::opened::{Files, Opened, Watch};
 
 /// The partitions in which it may have.
 pub(super) fn suspects(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     scans: &Scans,
     watch: &Watch<'_>,
 ) -> Result<Vec<PartitionName>, Error> {

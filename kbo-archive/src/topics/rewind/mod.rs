@@ -16,15 +16,14 @@ mod transactions;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::preflight::Finding;
 use kbo_core::text::some_of;
-use kbo_core::topics::{Picture, Until};
+use kbo_core::topics::{ClusterContents, Until};
+use kbo_disk::error::Error;
+use scan::Scans;
 
 use super::opened::{Opened, Watch};
-use crate::error::Error;
-use scan::Scans;
 
 /// What speaks against a cut.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Rewind {
     /// For the plan.
     pub findings: Vec<Finding>,
@@ -39,7 +38,7 @@ pub struct Rewind {
 /// Fails if records before a cut are damaged, or an archive cannot be read.
 pub fn rewind(
     backup: &dyn Opened,
-    picture: &mut Picture,
+    picture: &mut ClusterContents,
     topics: &[String],
     until: &Until,
     watch: &Watch<'_>,
@@ -60,7 +59,7 @@ pub fn rewind(
     Ok(Rewind { findings, compacted })
 }
 
-fn unknown_partitions(picture: &Picture, topics: &[String], until: &Until) -> Vec<Finding> {
+fn unknown_partitions(picture: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
     let Until::Offsets(offsets) = until else { return vec![] };
     let refusal = |name: &String| {
         let partitions = &picture.topics.get(name)?.partitions;
@@ -83,7 +82,7 @@ fn stragglers(scans: &Scans) -> Option<Finding> {
 }
 
 /// Warnings about cuts that look like a slip.
-fn surprises(picture: &Picture, topics: &[String], until: &Until) -> Vec<Finding> {
+fn surprises(picture: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
     let warning = |name: &String| {
         let topic = picture.topics.get(name)?;
         let mut cuts = topic.replicas().filter_map(|replica| replica.cut);

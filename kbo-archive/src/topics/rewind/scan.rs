@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::topics::{Cut, Picture, Replica, Topic, Transaction, Until};
+use kbo_core::topics::{ClusterContents, Cut, Replica, Topic, Transaction, Until};
+use kbo_disk::error::Error;
+use kbo_kafka::files::indexer::is_committed;
+use kbo_kafka::files::metadata::Moment;
+use kbo_kafka::files::records::records;
+use kbo_kafka::files::rules::segment_file;
+use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
 
-use crate::error::Error;
-use crate::kafka::indexer::is_committed;
-use crate::kafka::metadata::Moment;
-use crate::kafka::records::records;
-use crate::kafka::rules::segment_file;
-use crate::kafka::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, TRANSACTIONAL, Verifier};
 use crate::topics::look::within;
 use crate::topics::opened::{Files, Opened, Watch};
 
@@ -67,7 +67,7 @@ struct Marker {
 /// Scans the replicas that a restore of these topics takes.
 pub(super) fn read(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     topics: &[String],
     until: &Until,
     watch: &Watch<'_>,

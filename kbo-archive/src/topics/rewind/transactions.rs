@@ -11,17 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::preflight::Finding;
 use kbo_core::text::some_of;
-use kbo_core::topics::Picture;
+use kbo_core::topics::ClusterContents;
+use kbo_disk::error::Error;
 
 use super::scan::Scans;
-use crate::error::Error;
 use crate::topics::decided::{PREPARE_COMMIT, Place, State, states};
 use crate::topics::opened::{Opened, Watch};
 
 /// Aborts such transactions in the other partitions too. Returns warnings about those where it cannot.
 pub(super) fn align(
     backup: &dyn Opened,
-    picture: &Picture,
+    picture: &ClusterContents,
     scans: &mut Scans,
     watch: &Watch<'_>,
 ) -> Result<Vec<Finding>, Error> {

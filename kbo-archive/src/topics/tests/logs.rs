@@ -1,117 +1,13 @@
 //! Logs that are made for one question: how a transaction ends, where a partition begins, what a record may cost.
 
-use kbo_core::topics::{Metadata, Picture, Replica};
+use kbo_core::topics::{ClusterContents, Replica};
+use kbo_kafka::files::segment::testing::batch;
+use kbo_kafka::files::segment::{CONTROL, TRANSACTIONAL};
 
 use super::*;
-use crate::kafka::segment::testing::batch;
-use crate::kafka::segment::{CONTROL, TRANSACTIONAL};
 
-pub(crate) const WATCH: Watch<'_> = Watch {
-    progress: &|_, _| {},
-    cancel: &|| false,
-};
-
-/// A backup whose archives have these files, each with the time at which it was written.
-pub(crate) struct LogDir {
-    pub(crate) manifest: Manifest,
-    pub(crate) metadata: Option<Metadata>,
-    pub(crate) files: Vec<(String, Vec<u8>, i64)>,
-}
-
-impl LogDir {
-    pub(crate) fn new() -> Self {
-        let manifest =
-            include_str!("../../../testdata/v2/store/cluster/rotated/2026/11/24/20261124T030000Z/manifest.json");
-        let manifest = serde_json::from_str(manifest).unwrap();
-        Self {
-            manifest,
-            metadata: None,
-            files: vec![],
-        }
-    }
-
-    pub(crate) fn segment(self, folder: &str, base: i64, batches: &[Vec<u8>]) -> Self {
-        self.file(&format!("{folder}/{base:020}.log"), batches.concat(), 0)
-    }
-
-    fn file(mut self, path: &str, bytes: impl Into<Vec<u8>>, time: i64) -> Self {
-        self.files.push((path.to_owned(), bytes.into(), time));
-        self
-    }
-
-    fn gathered(&self) -> Vec<u8> {
-        let mut indexer = Indexer::default();
-        for (path, bytes, time) in &self.files {
-            indexer.begin(path, bytes.len() as u64);
-            indexer.modified(*time);
-            if path.ends_with(".log") {
-                let mut verifier = Verifier::default().keeping(indexer.keep());
-                verifier.feed_each(bytes, &mut |batch| indexer.batch(&batch));
-            } else {
-                indexer.text(bytes);
-            }
-            indexer.end();
-        }
-        indexer.finish(self.metadata.clone())
-    }
-
-    pub(crate) fn picture(&self) -> Picture {
-        look(self, &WATCH).unwrap()
-    }
-
-    fn decided(&self) -> Picture {
-        let mut picture = self.picture();
-        find_decided(self, &mut picture, &["t".to_owned()], &WATCH).unwrap();
-        picture
-    }
-}
-
-impl Opened for LogDir {
-    fn manifest(&self) -> &Manifest {
-        &self.manifest
-    }
-
-    fn index(&self, _: &ArchiveRecord) -> Result<Option<Vec<u8>>, Error> {
-        Ok(Some(self.gathered()))
-    }
-
-    fn read(&self, _: &ArchiveRecord, _: Option<&[String]>, files: &mut dyn Files, _: &Watch<'_>) -> Result<(), Error> {
-        for (path, bytes, _) in &self.files {
-            if files.begin(path, bytes.len() as u64)? {
-                files.content(bytes)?;
-                files.end()?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn replica(picture: &Picture) -> &Replica {
+fn replica(picture: &ClusterContents) -> &Replica {
     picture.topics["t"].replicas().next().unwrap()
-}
-
-fn varint(number: usize) -> Vec<u8> {
-    let (mut rest, mut bytes) = (number << 1, vec![]);
-    while rest > 0x7f {
-        bytes.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
-    bytes
-}
-
-/// The record with this number in its batch. It is as many milliseconds late, and has so many empty headers.
-pub(crate) fn record(number: usize, key: &[u8], value: &[u8], headers: usize) -> Vec<u8> {
-    let field = |bytes: &[u8]| [&varint(bytes.len()), bytes].concat();
-    let head = [
-        vec![0],
-        varint(number),
-        varint(number),
-        field(key),
-        field(value),
-        varint(headers),
-    ];
-    field(&[head.concat(), vec![0; 2 * headers]].concat())
 }
 
 /// A batch of records with these values.
@@ -139,30 +35,11 @@ fn marker(offset: i64, epoch: i16, is_commit: bool) -> Vec<u8> {
 }
 
 const ONGOING: u8 = 1;
-pub(crate) const PREPARE_COMMIT: u8 = 2;
 const PREPARE_ABORT: u8 = 3;
-
-/// A batch of `__transaction_state` in version 0, about producer 41 and partition 0 of some topics.
-pub(crate) fn state(offset: i64, epoch: i16, status: u8, topics: &[&str]) -> Vec<u8> {
-    let mut value = [
-        &[0, 0],
-        &41_i64.to_be_bytes()[..],
-        &epoch.to_be_bytes(),
-        &[0; 4],
-        &[status],
-    ]
-    .concat();
-    value.extend((topics.len() as i32).to_be_bytes());
-    for topic in topics {
-        value.extend([&[0, topic.len() as u8], topic.as_bytes(), &[0, 0, 0, 1, 0, 0, 0, 0]].concat());
-    }
-    value.extend([0; 16]);
-    batch(offset, 1, 0, &record(0, b"\0\0\0\x01x", &value, 0))
-}
 
 /// Producer 41 has three records in `t-0` in its epoch 5.
 fn open() -> LogDir {
-    LogDir::new().segment("t-0", 0, &[transactional(values(0, 0, "abc"), 5, 0)])
+    LogDir::empty().segment("t-0", 0, &[transactional(values(0, 0, "abc"), 5, 0)])
 }
 
 #[test]
@@ -231,7 +108,7 @@ fn an_index_of_0_3_reads_as_it_was_written() {
 #[test]
 fn the_first_leader_epoch_tells_of_records_that_were_deleted_after_the_checkpoint() {
     let begins = |first: &str, time| {
-        let backup = LogDir::new()
+        let backup = LogDir::empty()
             .segment("t-0", 0, &[values(0, 0, "abcd"), values(4, 2, "ef")])
             .file("t-0/leader-epoch-checkpoint", format!("0\n1\n{first}\n"), time)
             .file("log-start-offset-checkpoint", "0\n0\n", 60_000);
@@ -254,7 +131,7 @@ fn deleted_records_are_not_counted_and_their_time_is_not_the_first() {
     let log = [transactional(values(0, 0, "abcd"), 5, 0), marker(4, 5, true)];
     let next = [transactional(values(5, 0, "e"), 5, 0), marker(6, 5, true)];
     let counted = |start: i64, most_bytes| {
-        let backup = LogDir::new().segment("t-0", 0, &log).segment("t-0", 5, &next);
+        let backup = LogDir::empty().segment("t-0", 0, &log).segment("t-0", 5, &next);
         let backup = backup.file("log-start-offset-checkpoint", format!("0\n1\nt 0 {start}\n"), 0);
         let mut picture = backup.picture();
         let beyond = recount(&backup, &mut picture, &|_| true, most_bytes, &WATCH).unwrap();
@@ -271,7 +148,7 @@ fn deleted_records_are_not_counted_and_their_time_is_not_the_first() {
 #[test]
 fn a_digest_depends_on_records_and_markers_but_not_on_epochs_or_other_offsets() {
     let of = |batches: &[Vec<u8>]| {
-        let backup = LogDir::new().segment("t-0", 0, batches);
+        let backup = LogDir::empty().segment("t-0", 0, batches);
         let held = backup.picture().topics["t"].partitions[&0].held.clone().unwrap();
         let stored = digests(&backup, &[(held, 1..4)], &WATCH).unwrap().remove(0);
         let mut served = Digest::new(1..4);
@@ -295,7 +172,7 @@ fn a_record_with_too_many_headers_is_refused_only_by_those_who_need_them() {
     let log = batch(0, 2, 0, &records.concat());
     assert!(Tally::new(0..2).fetched(&log).unwrap());
     Digest::new(0..2).add_batches(&log).unwrap();
-    let backup = LogDir::new().segment("t-0", 0, &[log]);
+    let backup = LogDir::empty().segment("t-0", 0, &[log]);
     let headers = |from| {
         let chosen = Chosen {
             topic: "t".to_owned(),
@@ -338,7 +215,7 @@ fn the_end_of_a_live_partition_is_that_of_its_log_and_not_of_the_checkpoint() {
     let torn = [&log.concat()[..], &values(6, 0, "g")[..63]].concat();
     std::fs::write(dir.path().join("t-0/00000000000000000000.log"), torn).unwrap();
     std::fs::write(dir.path().join("replication-offset-checkpoint"), "0\n1\nt 0 4\n").unwrap();
-    let spec = crate::node::work::DirSpec {
+    let spec = kbo_core::inventory::DirSpec {
         dataset: kbo_core::inventory::Dataset::Data,
         label: "data".to_owned(),
         path: dir.path().to_owned(),
@@ -346,7 +223,7 @@ fn the_end_of_a_live_partition_is_that_of_its_log_and_not_of_the_checkpoint() {
         of_companion: false,
     };
     let now = live::parse(&live::gather(&[spec]).unwrap()).unwrap().replicas.remove(0);
-    let then = LogDir::new().segment("t-0", 0, &log).picture();
+    let then = LogDir::empty().segment("t-0", 0, &log).picture();
     assert!(now.last_batch.is_some() && now.segments[0].latest.is_some());
     assert_eq!((now.end, now.last_batch), (6, replica(&then).last_batch));
 }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kbo::backups::Record;
+use kbo::cli::backups::Record;
 
 use super::exact;
 

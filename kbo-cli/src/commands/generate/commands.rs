@@ -20,7 +20,7 @@ pub(super) fn document(tree: &Command) -> String {
         }
         section(command, "kbo", tree, &mut text);
     }
-    text.push_str("\n## Options of every command\n\n");
+    text.push_str("\n## Shared options\n\n`kbo COMMAND --help` shows those that a command uses.\n\n");
     text.push_str(&table(tree.get_arguments().filter(|argument| is_ours(argument))));
     text.push_str(&exit_codes(tree));
     text
@@ -126,9 +126,9 @@ fn environment(argument: &Arg) -> String {
     name.map(|name| format!(" (environment: `{name}`)")).unwrap_or_default()
 }
 
-/// The exit codes, from the end of `kbo --help`.
+/// The exit codes, from the end of `kbo help`.
 fn exit_codes(tree: &Command) -> String {
-    let said = tree.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let said = tree.get_after_long_help().map(ToString::to_string).unwrap_or_default();
     let rows = said.lines().skip(1).filter_map(|row| row.trim().split_once("  "));
     let mut text = "\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n".to_owned();
     for (code, meaning) in rows {

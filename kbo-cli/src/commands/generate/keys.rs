@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kbo::config::sections;
+use kbo::cli::config::SECTIONS;
 use serde_json::Value;
 
 use super::{HEADER, cell};
@@ -54,7 +54,7 @@ impl Tables<'_> {
             format!(": {}", about.trim_end_matches('.'))
         };
         self.text.push_str(&format!("\n## `{heading}`{about}\n\n"));
-        if sections().any(|section| section == path) {
+        if SECTIONS.iter().copied().any(|section| section == path) {
             let variable = format!("KBO_{}_", path.to_uppercase());
             self.text
                 .push_str(&format!("Environment: `{variable}` and the key in capitals.\n\n"));

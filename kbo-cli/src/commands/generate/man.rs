@@ -51,7 +51,7 @@ fn ending(command: &Command, root: &Command) -> Roff {
     let mut roff = Roff::default();
     for (title, text) in [
         ("EXAMPLES", command.get_before_help()),
-        ("EXIT STATUS", root.get_after_help()),
+        ("EXIT STATUS", root.get_after_long_help()),
     ] {
         roff.control("SH", [title]).control("nf", []);
         for line in text.map(ToString::to_string).unwrap_or_default().lines().skip(1) {

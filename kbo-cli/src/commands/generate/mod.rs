@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 
 use clap_complete::Shell;
-use kbo::types::Raw;
+use kbo::cli::types::Raw;
 use serde::Serialize;
 
 use super::{Ended, Error, Outcome, completions};

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kbo_core::health::{Check, Verdict};
+use kbo_core::backups::health::{Check, Verdict};
 use serde_json::json;
 
 use super::{OLD, OLDER, change, flip, latest, redated, rows, states};

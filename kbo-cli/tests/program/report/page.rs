@@ -6,7 +6,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kbo::Outcome;
-use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::backups::last_run::{RunKind, RunRecord};
 use serde_json::json;
 
 use super::browser::Browser;

@@ -4,11 +4,13 @@ use std::fs;
 use std::process::Command;
 
 use jiff::{SignedDuration, Timestamp};
+use kbo_archive::format::encoder::Options;
 use kbo_archive::store::DirStore;
-use kbo_archive::{DirSpec, snapshot, writer};
 use kbo_core::ids::{BackupId, RunId};
+use kbo_core::inventory::DirSpec;
 use kbo_core::manifest::{DirRecord, FORMAT};
 use kbo_core::ports::store::BackupStore;
+use kbo_node::data::{snapshot, writer};
 
 use super::NEWEST;
 use crate::scene::Scene;
@@ -52,7 +54,7 @@ async fn archive_again(scene: &Scene, id: &BackupId) {
         };
         let specs: Vec<DirSpec> = record.dirs.iter().map(spec).collect();
         snapshot::take(&run, &specs).unwrap();
-        let (mut bytes, options) = (vec![], writer::Options { level: 1, threads: 1 });
+        let (mut bytes, options) = (vec![], Options { level: 1, threads: 1 });
         let report = writer::write(&run, &specs, options, &mut bytes, &|_| {}, &|| false).unwrap();
         let mut archive = backup.create(&record.name).await.unwrap();
         archive.write(bytes.into()).await.unwrap();

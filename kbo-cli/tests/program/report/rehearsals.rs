@@ -3,7 +3,7 @@
 use std::fs;
 
 use kbo::Outcome;
-use kbo_core::last_run::{RunKind, RunRecord};
+use kbo_core::backups::last_run::{RunKind, RunRecord};
 use serde_json::{Value, json};
 
 use super::{NEWEST, OLDER, drill, html, printed, record, report, run};

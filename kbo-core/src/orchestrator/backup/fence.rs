@@ -11,9 +11,7 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 
 use super::Backup;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
-use crate::journal::StepOutcome;
 use crate::manifest::{FenceProof, FrozenNode};
 use crate::orchestrator::run::StepError;
 use crate::plan::Step;
@@ -21,13 +19,14 @@ use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{Cause, FenceReport, FenceRequest, NodeError, NodeErrorKind, Thawed};
 use crate::preflight::{Topics, is_leaderless};
+use crate::run::cancel::Urgency;
+use crate::run::journal::StepOutcome;
 use crate::text::{counted, some_of};
 
 /// Maximum number of attempts.
 const TRIES: usize = 3;
 
 /// Pause between two fences, so that Kafka and its clients recover from the first.
-#[doc(hidden)]
 pub const REST: Duration = Duration::from_secs(10);
 
 /// A node's answer, and when it arrived.

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use super::Backup;
 use crate::ids::{ClusterId, NodeName};
 use crate::inventory::{Companion, Node};
-use crate::journal::StepOutcome;
 use crate::manifest::{
     BackupKind, CleanStopProof, CompanionRecord, Consistency, FORMAT, Manifest, NodeRecord, STACK_FORMAT,
 };
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::Step;
 use crate::preflight::{Topics, retired_partitions};
+use crate::run::journal::StepOutcome;
 use crate::text::some_of;
 
 impl Backup<'_> {

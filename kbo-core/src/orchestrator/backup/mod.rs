@@ -20,7 +20,7 @@ use crate::inventory::Dataset;
 use crate::manifest::{ArchiveRecord, FenceProof};
 use crate::ports::node::{ArchiveReport, CleanStopProof, Holders, SnapshotReport};
 use crate::ports::store::BackupWriter;
-use crate::report::NodeReport;
+use crate::run::report::NodeReport;
 
 /// The part of a run that makes a backup.
 pub(crate) type Backup<'a> = Part<'a, BackupState>;

@@ -1,6 +1,8 @@
 //! The preflight and the plan of a backup.
 
-use crate::belonging::Identity;
+use crate::backups::belonging::Identity;
+use crate::backups::retention::Candidate;
+use crate::backups::rotation::{PlannedRotation, RotationRequest};
 use crate::ids::{BackupId, NodeName, RunId};
 use crate::inventory::Dataset;
 use crate::manifest::BackupKind;
@@ -10,8 +12,6 @@ use crate::plan::{Mode, Plan};
 use crate::ports::node::{DirFacts, LinkProbe};
 use crate::ports::store::Listed;
 use crate::preflight::{COPY_RATE, Purpose};
-use crate::retention::Candidate;
-use crate::rotation::{PlannedRotation, RotationRequest};
 use crate::text::some_of;
 
 impl Orchestrator {

@@ -8,7 +8,6 @@ use futures_util::future::{BoxFuture, join_all};
 use super::{Backup, BackupState};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Dataset;
-use crate::machine::{Mode, Operation, Phase};
 use crate::manifest::{BEFORE_A_RESTORE, BEFORE_A_START, BackupKind};
 use crate::orchestrator::run::{Halt, Shared};
 use crate::orchestrator::{BackupRequest, Orchestrator, Prepared};
@@ -17,7 +16,8 @@ use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::NodeFacts;
 use crate::ports::store::BackupWriter;
 use crate::preflight::{Finding, FindingKind, Severity};
-use crate::report::{Outcome, Report};
+use crate::run::machine::{Mode, Operation, Phase};
+use crate::run::report::{Outcome, Report};
 
 const REQUEST: BackupRequest = BackupRequest { kind: BackupKind::Data };
 

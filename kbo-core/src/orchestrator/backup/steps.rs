@@ -11,19 +11,19 @@ use futures_util::future::join_all;
 use super::Backup;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::journal::StepOutcome;
-use crate::machine::{Operation, Phase};
 use crate::manifest::{ArchiveRecord, owner_of_mounted};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedPhase, Step};
 use crate::planted::{self, Planted};
-use crate::ports::data::reuse::{ReuseRequest, Scrutiny};
+use crate::ports::data::reuse::{CompareMode, ReuseRequest};
 use crate::ports::node::{ArchiveRequest, CleanStopProof, ContainerState, NodeError, NodeErrorKind, SnapshotRequest};
-use crate::ports::query::Inquiry;
 use crate::ports::store::{BackupWriter, StoreError};
-use crate::report::chain;
+use crate::ports::stream::Query;
+use crate::run::journal::StepOutcome;
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::chain;
+use crate::run::stopped_by::KILLED;
 use crate::text::some_of;
-use crate::whose::KILLED;
 
 impl Backup<'_> {
     pub(crate) async fn prove_clean(&self, name: &NodeName) -> Result<StepOutcome, StepError> {
@@ -170,13 +170,10 @@ impl Backup<'_> {
         let mut sink = self.run.gate(file);
         let settings = &self.o.settings;
         if settings.reads_all {
-            sink.file
-                .inquire(Inquiry::WithholdNotes)
-                .await
-                .map_err(StoreError::from)?;
+            sink.file.ask(Query::WithholdNotes).await.map_err(StoreError::from)?;
         }
         if settings.is_seed && filed_as == Dataset::Data && self.o.cluster.node(node).is_some() {
-            let request = ReuseRequest::new(self.plan.run.clone(), vec![], Scrutiny::Seal);
+            let request = ReuseRequest::new(self.plan.run.clone(), vec![], CompareMode::Seal);
             self.o.transport(node)?.reuse(&request).await?;
         }
         let request = ArchiveRequest {

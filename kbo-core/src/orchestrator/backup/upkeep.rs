@@ -3,10 +3,10 @@
 use jiff::SignedDuration;
 
 use super::Backup;
-use crate::machine::Phase;
+use crate::backups::rotation::{Rotation, RotationRequest};
 use crate::preflight::CLOCK_SKEW;
-use crate::report::chain;
-use crate::rotation::{Rotation, RotationRequest};
+use crate::run::machine::Phase;
+use crate::run::report::chain;
 use crate::text::some_of;
 
 impl Backup<'_> {

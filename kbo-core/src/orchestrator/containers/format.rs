@@ -15,7 +15,6 @@ use crate::text::counted;
 
 /// A request to format log dirs.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Formatting {
     /// The nodes; all if empty.
     pub chosen: Vec<NodeName>,

@@ -15,18 +15,17 @@ use super::{Facts, Orchestrator, Prepared};
 use crate::container::{Body, compose_up};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Node;
-use crate::machine::Operation;
 use crate::plan::{Creation, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerReport, ContainerRequest, ContainerState, NodeError, PartitionState};
 use crate::preflight::{
     Finding, Purpose, Severity, has_no_container, lost_with_container, orphaned_by_removal, replacement_cannot_start,
 };
+use crate::run::machine::Operation;
 use crate::text::{agreeing, counted, some_of};
 
 /// A request to create containers, as `kbo run` does.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct CreateRequest {
     /// The nodes; all if empty.
     pub chosen: Vec<NodeName>,

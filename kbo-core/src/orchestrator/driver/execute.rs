@@ -6,11 +6,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::outcome::{refused, report, unstarted};
-use crate::cancel::Urgency;
+use crate::backups::rotation::Rotation;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::Member;
-use crate::journal::Entry;
-use crate::machine::{Event, Operation, Phase, next_in};
 use crate::orchestrator::run::Run;
 use crate::orchestrator::run::hurry::{HURRIED_END, HURRIED_STEP, HURRIED_UNDO};
 use crate::orchestrator::{Orchestrator, Prepared};
@@ -22,9 +20,11 @@ use crate::ports::node::CleanRequest;
 use crate::ports::store::{BackupWriter, StoreError, StoreLock};
 use crate::ports::stream::StreamError;
 use crate::preflight::refuses;
-use crate::report::{Failure, Outcome, PhaseTime, Report, chain};
-use crate::rotation::Rotation;
-use crate::whose::is_not_back;
+use crate::run::cancel::Urgency;
+use crate::run::journal::Entry;
+use crate::run::machine::{Event, Operation, Phase, next_in};
+use crate::run::report::{Failure, Outcome, PhaseTime, Report, chain};
+use crate::run::stopped_by::is_not_back;
 
 impl Orchestrator {
     /// Does what the plan says, under the lock of the cluster's runs. It is shared once the run only makes archives.
@@ -36,7 +36,6 @@ impl Orchestrator {
 
     /// The same. Without `lock`, the caller holds it and does not share it. `freezing` makes the instant backup that the plan may
     /// ask for.
-    #[doc(hidden)]
     pub fn execute_under<'a>(
         &'a self,
         mut prepared: Prepared,

@@ -1,6 +1,5 @@
 //! The outcome of a run: its report and the one-line verdict.
 
-use crate::machine::{Operation, Phase};
 use crate::manifest::FenceProof;
 use crate::orchestrator::Prepared;
 use crate::orchestrator::backup::BackupState;
@@ -12,8 +11,9 @@ use crate::orchestrator::run::{Results, States};
 use crate::orchestrator::undo::UndoState;
 use crate::plan::Plan;
 use crate::planted::{self, Planted};
-use crate::replaced::Kept;
-use crate::report::{Failure, NodeReport, Outcome, Report, not_back};
+use crate::restore::replaced::Kept;
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::{Failure, NodeReport, Outcome, Report, not_back};
 use crate::text::{counted, human, some_of};
 
 pub(super) fn refused(prepared: Prepared) -> Report {

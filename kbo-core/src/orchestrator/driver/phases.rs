@@ -6,13 +6,13 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 
 use crate::ids::NodeName;
-use crate::journal::{Entry, StepOutcome};
-use crate::machine::{Event, Operation, Phase};
 use crate::orchestrator::run::{Halt, Run, StepError};
 use crate::plan::{Manner, PlannedPhase, Section, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
-use crate::report::chain;
+use crate::run::journal::{Entry, StepOutcome};
+use crate::run::machine::{Event, Operation, Phase};
+use crate::run::report::chain;
 
 impl Run<'_> {
     /// Performs a phase as the runbook has it.

@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Companion, Node};
-use crate::journal::StepOutcome;
-use crate::machine::Operation;
 use crate::orchestrator::readiness::Expected;
 use crate::orchestrator::run::{Run, StepError};
 use crate::plan::Step;
@@ -16,6 +13,9 @@ use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
     CleanRequest, ContainerRequest, ContainerState, NodeError, NodeErrorKind, StartOutcome, StopOutcome, StopRequest,
 };
+use crate::run::cancel::Urgency;
+use crate::run::journal::StepOutcome;
+use crate::run::machine::Operation;
 use crate::text::{counted, some_of};
 
 /// How long a failing start is retried before the run is undone.

@@ -9,8 +9,7 @@ use crate::inventory::Node;
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, PartitionState};
 use crate::ports::serving::{ServingAnswer, ServingRequest};
-use crate::served::AT_ONCE as TOPICS_AT_ONCE;
-use crate::served::{Baseline, DrawnPort, Ends, Formats};
+use crate::restore::served::{AT_ONCE as TOPICS_AT_ONCE, Baseline, DrawnPort, Ends, Formats};
 
 /// A look that takes longer is given up. No run fails for want of one.
 pub(super) const LOOK: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use super::baseline::LOOK;
 use crate::ids::NodeName;
 use crate::plan::Check;
 use crate::ports::node::{Probe, ProbeRequest};
-use crate::served::Ends;
+use crate::restore::served::Ends;
 use crate::text::some_of;
 
 /// How long a companion without a test of its readiness is watched at most. It is still starting while it keeps a processor busy.

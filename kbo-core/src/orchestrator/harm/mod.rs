@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use super::run::{Part, Run};
 use crate::ids::NodeName;
-use crate::served::Ends;
+use crate::restore::served::Ends;
 
 /// The part of a run that compares the cluster before and after its starts.
 pub(crate) type Harm<'a> = Part<'a, HarmState>;

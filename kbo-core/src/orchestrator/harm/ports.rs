@@ -4,7 +4,7 @@ use super::Harm;
 use super::baseline::LOOK;
 use crate::container::published_ports;
 use crate::plan::Step;
-use crate::served::DrawnPort;
+use crate::restore::served::DrawnPort;
 
 impl Harm<'_> {
     /// One that Kafka has advertised needs attention: its clients are cut off.

@@ -7,19 +7,19 @@
 use std::time::Duration;
 
 use super::Harm;
-use crate::cancel::Urgency;
-use crate::hazard::Suspicion;
 use crate::ids::{BackupId, NodeName};
-use crate::journal::{Entry, StepOutcome};
-use crate::machine::Phase;
 use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::plan::Step;
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::container::Precaution;
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::LogDirLock;
 use crate::ports::store::Pin;
-use crate::report::chain;
+use crate::run::cancel::Urgency;
+use crate::run::hazard::Suspicion;
+use crate::run::journal::{Entry, StepOutcome};
+use crate::run::machine::Phase;
+use crate::run::report::chain;
 
 /// How long start scripts are waited for, before a snapshot is left to the next run.
 const SCRIPTS: Duration = Duration::from_secs(45);
@@ -77,7 +77,7 @@ impl Harm<'_> {
         let precaution = self.plan.safeguard.precaution(name);
         let is_replaced = self.plan.replaces_log_dirs() && (!self.run.is_undoing() || self.entries.is_kept());
         let snapshot = Step::snapshot_of_data(name);
-        if precaution.is_none() || is_replaced || planted::is(Mistake::StartUnguarded) {
+        if precaution.is_none() || is_replaced || planted::is(Planted::StartUnguarded) {
             return Ok(());
         }
         let is_safe = if precaution == Some(Precaution::Backup) {

@@ -18,18 +18,18 @@ use jiff::Timestamp;
 
 use super::Harm;
 use super::baseline::LOOK;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
-use crate::journal::Entry;
-use crate::machine::Operation;
 use crate::manifest::BackupKind;
 use crate::orchestrator::run::Halt;
 use crate::plan::Step;
 use crate::ports::node::{FactsRequest, LogDirFacts, NodeError, NodeErrorKind, NodeFacts, Storage};
 use crate::preflight::wiped_by_its_start;
-use crate::replaced::Kept;
-use crate::served::{Baseline, Comparison, Formats};
+use crate::restore::replaced::Kept;
+use crate::restore::served::{Baseline, Comparison, Formats};
+use crate::run::cancel::Urgency;
+use crate::run::journal::Entry;
+use crate::run::machine::Operation;
 use crate::text::some_of;
 
 /// How long a comparison waits for topics once all partitions have their leaders, or a log dir is known to be new.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::exits::exited;
 use super::{Wait, is_for_now};
-use crate::cancel::Urgency;
 use crate::inventory::{Companion, Readiness};
-use crate::job::has_completed;
 use crate::orchestrator::run::{Run, StepError, wrong};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::monitor::Waiting;
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, Probe, ProbeRequest};
-use crate::whose::{Exit, is_started_since};
+use crate::run::cancel::Urgency;
+use crate::run::job::has_completed;
+use crate::run::stopped_by::{Exit, is_started_since};
 
 /// How long a companion has to stay running if nothing else shows that it is ready.
 const STEADY: Duration = Duration::from_secs(2);
@@ -51,7 +51,7 @@ impl Sighting {
 
 impl Run<'_> {
     pub(crate) async fn await_companion(&self, companion: &Companion) -> Result<(), StepError> {
-        if planted::is(Mistake::CompanionUnawaited) {
+        if planted::is(Planted::CompanionUnawaited) {
             return Ok(());
         }
         let (o, name) = (self.o, &companion.name);

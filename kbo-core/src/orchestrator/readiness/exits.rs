@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::inventory::{Member, Node};
 use crate::orchestrator::Orchestrator;
 use crate::ports::node::{ContainerState, Incarnation, NodeError, NodeErrorKind, NodeFacts};
-use crate::whose::RECREATE;
+use crate::run::stopped_by::RECREATE;
 
 /// A container that is down for longer has ended. `docker restart` takes less.
 pub(super) const MOMENT: Duration = Duration::from_secs(2);

@@ -7,11 +7,11 @@ use futures_util::future::join_all;
 
 use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
-use crate::machine::Operation;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::{Run, StepError};
 use crate::ports::node::{NodeError, NodeErrorKind, NodeFacts};
 use crate::preflight::{Finding, Purpose, Severity, Unlocked, other_directory};
+use crate::run::machine::Operation;
 
 /// How long a node that has just answered is asked for its log dirs before the run is undone.
 const ASK_AGAIN: Duration = Duration::from_secs(30);

@@ -7,19 +7,19 @@ mod log_dirs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use exits::{ExitWatch, MOMENT};
 use futures_util::future::join_all;
 
 use super::Orchestrator;
 use super::run::StepError;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Node, Role};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
     Cause, ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
 };
+use crate::run::cancel::Urgency;
 use crate::text::counted;
-use exits::{ExitWatch, MOMENT};
 
 /// A voter that is at most this many records behind the leader keeps up. The metadata log grows during the check.
 const NEAR: i64 = 500;

@@ -12,14 +12,14 @@ use super::run::{Part, Run};
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Companion, Dataset, Member, Node};
-use crate::machine::{Operation, Phase};
 use crate::plan::{Plan, Previous, Step};
 use crate::ports::node::{CleanRequest, ContainerState, KafkaAnswer, KafkaQuestion, NodeError, Probe, ProbeRequest};
 use crate::preflight::{Finding, Purpose};
-use crate::replaced::{Kept, of_every_node, unkept};
-use crate::report::chain;
+use crate::restore::replaced::{Kept, of_every_node, unkept};
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::chain;
+use crate::run::undo::has_served;
 use crate::text::{counted, some_of};
-use crate::undo::has_served;
 
 const GLANCE: Duration = Duration::from_secs(20);
 

@@ -19,11 +19,11 @@ use std::time::Duration;
 use super::ReplacedData;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::journal::Entry;
 use crate::orchestrator::requests::FIRST_PAUSE;
 use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::planted::{self, Planted};
 use crate::ports::node::{NodeError, NodeTransport};
+use crate::run::journal::Entry;
 
 impl ReplacedData<'_> {
     /// The point of no return, passed by all nodes or none.

@@ -11,7 +11,7 @@ use super::Restore;
 use crate::ids::NodeName;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::TopicTask;
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::serving::{Amendment, Batches, LogEnd, ServingAnswer, ServingRequest};
 use crate::text::some_of;
 
@@ -28,7 +28,7 @@ impl Restore<'_> {
             self.plan.has(&TopicTask::Prepare.into()),
         );
         let is_left_to_others = self.run.is_restore() && !starts_kafka && !is_clone;
-        let lets_expire = planned.lets_expire || planted::is(Mistake::HeldTooLate);
+        let lets_expire = planned.lets_expire || planted::is(Planted::HeldTooLate);
         let holds = if lets_expire { vec![] } else { self.due_holds() };
         self.remember(&[&self.expectation().holds[..], &holds].concat()).await;
         let amendment = Amendment {

@@ -8,12 +8,12 @@
 use super::Restore;
 use crate::ids::{BackupId, RunId};
 use crate::inventory::Dataset;
-use crate::journal::Entry;
 use crate::orchestrator::Orchestrator;
 use crate::plan::Step;
 use crate::ports::data::reuse::StableOffsets;
 use crate::ports::node::{FactsRequest, NodeFacts};
-use crate::report::chain;
+use crate::run::journal::Entry;
+use crate::run::report::chain;
 
 impl Orchestrator {
     pub(crate) async fn base_of(&self, run: &RunId) -> Option<BackupId> {

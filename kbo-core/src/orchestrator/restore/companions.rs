@@ -6,8 +6,8 @@ use crate::inventory::{Companion, Dataset};
 use crate::manifest::{CompanionRecord, Manifest};
 use crate::orchestrator::{Facts, Orchestrator};
 use crate::preflight::Finding;
-use crate::replaced::{Kept, KeptOn};
-use crate::report::chain;
+use crate::restore::replaced::{Kept, KeptOn};
+use crate::run::report::chain;
 
 const KAFKA_ONLY: &str = "--kafka-only restores Kafka, and leaves the data of all companions as they are";
 

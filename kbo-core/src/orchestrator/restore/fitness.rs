@@ -76,7 +76,6 @@ impl Plan {
     }
 
     /// Those of them that it starts on that configuration.
-    #[doc(hidden)]
     pub fn started_on_new_settings(&self) -> Vec<NodeName> {
         self.reconfigured().filter(|node| self.starts(node)).cloned().collect()
     }

@@ -17,7 +17,7 @@ use crate::inventory::Node;
 use crate::orchestrator::Orchestrator;
 use crate::ports::serving::{GroupState, Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Finding;
-use crate::served::{Expectation, Served};
+use crate::restore::served::{Expectation, Served};
 use crate::text::some_of;
 use crate::topics::Committed;
 

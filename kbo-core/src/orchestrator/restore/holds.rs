@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use super::{Restore, having};
-use crate::hold::{Aging, Defaults, Hold, Restores, in_force};
 use crate::inventory::Node;
 use crate::orchestrator::Orchestrator;
 use crate::plan::PlannedTopic;
@@ -13,8 +12,9 @@ use crate::ports::node::NodeErrorKind;
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use crate::ports::store::StoreError;
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
-use crate::report::chain;
-use crate::served::ExpectedTopic;
+use crate::restore::hold::{Aging, Defaults, Hold, Restores, in_force};
+use crate::restore::served::ExpectedTopic;
+use crate::run::report::chain;
 use crate::text::some_of;
 
 /// Topics in one request. A controller writes at most 10,000 records for one.

@@ -26,28 +26,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+pub use serving_plan::ServingOptions;
+pub(super) use streams::streams_of;
 
 use super::Orchestrator;
 use super::readiness::is_for_now;
 use super::run::{Part, Run, StepError};
-use crate::cancel::Urgency;
-use crate::health::Verdict;
-use crate::hold::{Defaults, Hold, Restores, Unproven};
+use crate::backups::health::Verdict;
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Node;
-use crate::machine::{Operation, Phase};
 use crate::plan::{PlannedServing, Step, TopicTask};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::data::reuse::Traffic;
 use crate::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use crate::ports::serving::{FeatureRanges, LogEnd, Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Purpose;
-use crate::report::chain;
-use crate::served::{Expectation, Served};
+use crate::restore::hold::{Defaults, Hold, Restores, Unproven};
+use crate::restore::served::{Expectation, Served};
+use crate::run::cancel::Urgency;
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::chain;
 use crate::topics::Holdings;
-
-pub use serving_plan::ServingOptions;
-pub(super) use streams::streams_of;
 
 /// How long a request is repeated for which Kafka is not ready.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -265,10 +264,10 @@ impl Restore<'_> {
         match task {
             TopicTask::Prepare => {
                 let from = self.o.clock.monotonic();
-                if !planted::is(Mistake::HeldTooLate) {
+                if !planted::is(Planted::HeldTooLate) {
                     self.hold(Recipient::Controller).await;
                 }
-                if !planted::is(Mistake::ProducerIdsStay) {
+                if !planted::is(Planted::ProducerIdsStay) {
                     self.skip_producer_ids().await;
                 }
                 // Both only warn if the controllers are gone, and a broker would then search for them for minutes.
@@ -285,10 +284,10 @@ impl Restore<'_> {
             }
             _ => {
                 let dismisses = self.planned_serving().is_some_and(|planned| planned.dismisses);
-                if dismisses && !planted::is(Mistake::MembersStay) {
+                if dismisses && !planted::is(Planted::MembersStay) {
                     self.dismiss_members().await;
                 }
-                if !planted::is(Mistake::NothingRenewed) {
+                if !planted::is(Planted::NothingRenewed) {
                     self.renew_groups().await;
                 }
             }
@@ -403,7 +402,7 @@ impl Restore<'_> {
         let is_proven = serving.served.as_ref().is_some_and(|served| served.unproven.is_empty());
         let is_in_service = has_asked && are_all_up || self.facts.serving.was_in_service;
         let is_judged = is_proven || serving.is_final || has_asked && are_all_up && !serving.is_unasked;
-        if serving.renewing.is_empty() && is_judged || planted::is(Mistake::UnprovenForgotten) {
+        if serving.renewing.is_empty() && is_judged || planted::is(Planted::UnprovenForgotten) {
             return None;
         }
         Some(Unproven {

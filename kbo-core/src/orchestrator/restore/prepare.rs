@@ -16,12 +16,8 @@ use crate::preflight::{Finding, FindingKind, Purpose};
 impl Orchestrator {
     /// Runs the preflight of a restore and plans it. No node is stopped yet.
     pub async fn prepare_restore(&self, request: RestoreRequest) -> Prepared {
-        self.prepare_restore_with(request, false).await
-    }
-
-    /// The same. `replaces_config` overrides `restore.keep_config`, as a restore of the configuration alone does.
-    pub async fn prepare_restore_with(&self, request: RestoreRequest, replaces_config: bool) -> Prepared {
         let RestoreRequest {
+            replaces_config,
             manifest,
             datasets,
             other_cluster,
@@ -77,7 +73,7 @@ impl Orchestrator {
             true => streams_of(&look.facts, |name| used.companion(name).is_some()),
             false => [].into(),
         };
-        let mut plan = Plan::restore_with(
+        let mut plan = Plan::restore(
             run,
             &used,
             &datasets,

@@ -15,7 +15,7 @@ use crate::inventory::Node;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::{Plan, PlannedServing};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use crate::preflight::Finding;
 
@@ -109,7 +109,7 @@ impl Restore<'_> {
     /// grows with every reset, and any run if an authorizer may forbid the requests, or if the start `is_left_to_others`.
     /// [`Self::skip_producer_ids`] asks for one more block, and so sees what Kafka has made of it, and does whatever is left.
     pub(super) fn producer_ids_to_append(&self, is_left_to_others: bool) -> Option<i64> {
-        if self.producer_floor() == 0 || planted::is(Mistake::ProducerIdsStay) {
+        if self.producer_floor() == 0 || planted::is(Planted::ProducerIdsStay) {
             return None;
         }
         let has_authorizer = self.facts.serving.settings.has_authorizer || self.state().settings.has_authorizer;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Restore, having};
-use crate::health::{Check, Verdict};
+use crate::backups::health::{Check, Verdict};
 use crate::orchestrator::note;
 use crate::orchestrator::run::{StepError, wrong};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::serving::{Recipient, ServingAnswer, ServingRequest};
-use crate::served::{AT_ONCE, Comparison, Expectation, Served};
+use crate::restore::served::{AT_ONCE, Comparison, Expectation, Served};
 use crate::text::some_of;
 
 /// How long the proof waits without progress. A broker answers before it knows its topics, and leads them later still.
@@ -47,7 +47,7 @@ impl Restore<'_> {
         }
         if was_in_service && !faults.is_empty() {
             served.unproven = vec![format!("the cluster has been in use since, and {}", some_of(&faults))];
-        } else if !faults.is_empty() && !planted::is(Mistake::ProofIgnored) {
+        } else if !faults.is_empty() && !planted::is(Planted::ProofIgnored) {
             let text = format!("Kafka does not serve the restored data: {}", some_of(&faults));
             if self.run.is_restore() {
                 let hint = "look for these names in the brokers' logs; to keep such a restore outside Kubernetes, run `kbo stop`, the restore with the backup's id, and `kbo start`";

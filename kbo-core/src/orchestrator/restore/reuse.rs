@@ -12,7 +12,7 @@ use crate::orchestrator::run::StepError;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{Plan, Step};
 use crate::ports::data::reuse::{
-    CatalogFile, ReuseReport, ReuseRequest, Scrutiny, Selection, StableOffsets, undo_reserve,
+    CatalogFile, CompareMode, ReuseReport, ReuseRequest, Selection, StableOffsets, undo_reserve,
 };
 use crate::ports::node::{NodeError, NodeErrorKind};
 use crate::ports::stream::ByteSource;
@@ -133,7 +133,7 @@ impl Orchestrator {
             let node = &archive.node;
             let is_short =
                 |finding: &Finding| finding.kind == FindingKind::LowSpace && finding.node.as_ref() == Some(node);
-            let request = ReuseRequest::new(plan.run.clone(), archive.dirs.clone(), Scrutiny::Estimate);
+            let request = ReuseRequest::new(plan.run.clone(), archive.dirs.clone(), CompareMode::Estimate);
             if findings.iter().any(is_short)
                 && let Some(offsets) = linkable(plan, node, options)
                 && let Some(mut catalog) = self.catalog(facts, &backup.id, archive).await
@@ -154,9 +154,9 @@ impl Restore<'_> {
         let (options, mut report) = (&self.facts.serving.options, ReuseReport::default());
         if let Some(catalog) = self.o.catalog(self.facts, id, archive).await {
             let scrutiny = if options.trusts_verified {
-                Scrutiny::TrustVerified
+                CompareMode::TrustVerified
             } else {
-                Scrutiny::Hash
+                CompareMode::Hash
             };
             let request = ReuseRequest::new(self.plan.run.clone(), archive.dirs.clone(), scrutiny);
             let (mut catalog, offsets) = (self.run.gate(catalog), linkable(self.plan, &archive.node, options));

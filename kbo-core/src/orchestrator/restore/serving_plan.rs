@@ -6,10 +6,8 @@ use futures_util::future::{BoxFuture, join_all};
 use jiff::SignedDuration;
 
 use super::{IndexReader, having};
-use crate::hold::{Hold, Restores, in_force};
 use crate::ids::NodeName;
 use crate::inventory::{Dataset, Node};
-use crate::machine::Operation;
 use crate::manifest::Sha256;
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{PlannedServing, Step};
@@ -17,8 +15,10 @@ use crate::ports::data::reuse::StableOffsets;
 use crate::ports::serving::{Recipient, ServingRequest};
 use crate::ports::topics::{Admin, TopicsAnswer, TopicsRequest};
 use crate::preflight::{Finding, refuses};
-use crate::report::chain;
-use crate::served::Expectation;
+use crate::restore::hold::{Hold, Restores, in_force};
+use crate::restore::served::Expectation;
+use crate::run::machine::Operation;
+use crate::run::report::chain;
 use crate::text::some_of;
 use crate::topics::Metadata;
 
@@ -31,7 +31,6 @@ const IN_USE: SignedDuration = SignedDuration::from_mins(15);
 
 /// What [`Orchestrator::plan_serving`] needs to know of a restore. Other runs need none of it.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ServingOptions {
     /// What the backup holds. Without it the run looks into the restored files, by [`Self::read_index`].
     pub expectation: Option<Expectation>,

@@ -4,24 +4,24 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use super::Restore;
-use crate::health::{Check, Verdict};
+use crate::backups::health::{Check, Verdict};
 use crate::ids::{BackupId, NodeName};
 use crate::inventory::Dataset;
-use crate::journal::StepOutcome;
 use crate::manifest::{ArchiveRecord, Manifest};
 use crate::orchestrator::note;
 use crate::orchestrator::rotation::verification::of_error;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::Step;
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::changes::Changes;
-use crate::ports::data::reuse::{Delivery, ReuseReport, ReuseRequest, Scrutiny, Selection};
+use crate::ports::data::reuse::{CompareMode, Delivery, ReuseReport, ReuseRequest, Selection};
 use crate::ports::node::{NodeErrorKind, StageRequest, SwapRequest};
 use crate::ports::store::StoreError;
 use crate::ports::stream::StreamError;
 use crate::ports::topics::StagedPartition;
-use crate::report::chain;
-use crate::streams::STATE;
+use crate::restore::streams::STATE;
+use crate::run::journal::StepOutcome;
+use crate::run::report::chain;
 
 impl Restore<'_> {
     /// Stages the archive of `from` on `node`: these partitions, or all of it if there are none.
@@ -112,7 +112,7 @@ impl Restore<'_> {
         request.changes.delivery = Delivery::Repair;
         let transport = self.o.transport(node)?;
         let report = transport
-            .reuse(&ReuseRequest::new(request.run.clone(), vec![], Scrutiny::Broken))
+            .reuse(&ReuseRequest::new(request.run.clone(), vec![], CompareMode::Broken))
             .await?;
         // Without a gate, which is shut during an undo.
         if let Some(mut source) = self
@@ -135,7 +135,7 @@ impl Restore<'_> {
             Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => error,
             done => return done,
         };
-        let Some(id) = self.base().await.filter(|_| !planted::is(Mistake::NothingRepaired)) else {
+        let Some(id) = self.base().await.filter(|_| !planted::is(Planted::NothingRepaired)) else {
             return Err(damage.into());
         };
         tracing::warn!("{node}: {damage}");

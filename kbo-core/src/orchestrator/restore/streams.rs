@@ -7,9 +7,9 @@ use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::orchestrator::{Facts, Prepared};
 use crate::plan::{Plan, Step, Streams};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::preflight::Finding;
-use crate::streams::StreamsState;
+use crate::restore::streams::StreamsState;
 use crate::text::some_of;
 
 /// The state of companions, except that within the data of those that get other data.
@@ -28,7 +28,7 @@ fn uncovered(facts: &Facts, gets_data: impl Fn(&NodeName) -> bool) -> Vec<(&Node
 pub(in crate::orchestrator) fn streams_of(facts: &Facts, gets_data: impl Fn(&NodeName) -> bool) -> Streams {
     let mut streams = BTreeMap::<_, BTreeSet<_>>::new();
     for (name, state) in uncovered(facts, gets_data) {
-        if !state.is_unreached && !planted::is(Mistake::StateStays) {
+        if !state.is_unreached && !planted::is(Planted::StateStays) {
             streams.entry(name.clone()).or_default().insert(state.dir.clone());
         }
     }

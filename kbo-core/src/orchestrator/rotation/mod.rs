@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use futures_util::future::BoxFuture;
 
 use super::{Orchestrator, note};
-use crate::belonging::{Belonging, Identity, identity};
+use crate::backups::belonging::{Belonging, Identity, identity};
+use crate::backups::retention::{Candidate, Policies, decide, discount_pause, doubt};
+use crate::backups::rotation::{Rotation, RotationRequest};
 use crate::ids::BackupId;
-use crate::journal::Entry;
 use crate::planted::{self, Planted};
 use crate::ports::journal::Journal;
 use crate::ports::store::{Listed, Place, StoreError};
-use crate::report::chain;
-use crate::retention::{Candidate, Policies, decide, discount_pause, doubt};
-use crate::rotation::{Rotation, RotationRequest};
+use crate::run::journal::Entry;
+use crate::run::report::chain;
 
 impl Orchestrator {
     /// Decides about every backup of this cluster without changing any. Backups in the same store with another cluster
@@ -27,19 +27,7 @@ impl Orchestrator {
     ///
     /// # Errors
     /// Fails if the store or its journals cannot be read.
-    pub async fn plan_rotation(&self, policies: &Policies) -> Result<Rotation, StoreError> {
-        self.plan_rotation_of(policies, &RotationRequest::default()).await
-    }
-
-    /// Like [`Orchestrator::plan_rotation`], with options.
-    ///
-    /// # Errors
-    /// Fails if the store or its journals cannot be read.
-    pub async fn plan_rotation_of(
-        &self,
-        policies: &Policies,
-        request: &RotationRequest,
-    ) -> Result<Rotation, StoreError> {
+    pub async fn plan_rotation(&self, policies: &Policies, request: &RotationRequest) -> Result<Rotation, StoreError> {
         let (mut rotation, candidates) = self.look_over(policies, request).await?;
         if request.reads {
             // A preview records nothing.

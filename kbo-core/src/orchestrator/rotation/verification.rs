@@ -5,15 +5,15 @@ use std::cmp::Reverse;
 
 use sha2::Digest;
 
-use crate::health::{Check, Verdict};
+use crate::backups::health::{Check, Verdict};
+use crate::backups::retention::{Candidate, Condition, Policies, counted_together};
+use crate::backups::rotation::Rotation;
 use crate::ids::BackupId;
 use crate::manifest::Sha256;
 use crate::orchestrator::Orchestrator;
 use crate::ports::store::{BackupStore, Place, StoreError};
 use crate::ports::stream::StreamError;
-use crate::report::chain;
-use crate::retention::{Candidate, Condition, Policies, counted_together};
-use crate::rotation::Rotation;
+use crate::run::report::chain;
 
 /// `EIO`: the disk cannot give the bytes back.
 const DISK_FAULT: i32 = 5;

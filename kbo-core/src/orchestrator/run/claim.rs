@@ -13,13 +13,13 @@ use futures_util::future::join_all;
 
 use super::{Halt, Run, Shared};
 use crate::ids::NodeName;
-use crate::machine::Operation;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::requests::FIRST_PAUSE;
 use crate::plan::Plan;
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{Claim, LeftUndone, NodeTransport, Owner};
-use crate::report::chain;
+use crate::run::machine::Operation;
+use crate::run::report::chain;
 
 /// Interval between messages about the nodes that have not answered a claim yet.
 const SAY_EVERY: Duration = Duration::from_secs(10);

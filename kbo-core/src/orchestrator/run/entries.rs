@@ -4,9 +4,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::Shared;
 use crate::ids::NodeName;
-use crate::journal::{Entry, StepOutcome};
 use crate::plan::{Step, TopicTask};
 use crate::ports::node::StopOutcome;
+use crate::run::journal::{Entry, StepOutcome};
 
 /// The journal in memory. It also has entries that could not be written.
 #[derive(Default)]

@@ -7,12 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::{Run, StepError};
-use crate::cancel::{Cancel, Urgency};
 use crate::ports::node::NodeError;
-use crate::ports::query::{Answer, Inquiry};
 use crate::ports::store::{ArchiveWriter, StoreError};
 use crate::ports::stream::{ByteSink, ByteSource, CutKey, Query, Response, StreamError};
-use crate::report::chain;
+use crate::run::cancel::{Cancel, Urgency};
+use crate::run::report::chain;
 
 /// An archive of the store that stops accepting or delivering data when the run ends early.
 pub(crate) struct Gate<F> {
@@ -72,11 +71,7 @@ impl ByteSink for Gate<Box<dyn ArchiveWriter>> {
     }
 
     async fn ask(&mut self, query: Query) -> Result<Response, StreamError> {
-        self.inquire(Inquiry::Chunks(query)).await?.try_into()
-    }
-
-    async fn inquire(&mut self, inquiry: Inquiry) -> Result<Answer, StreamError> {
-        self.pass()?.inquire(inquiry).await.map_err(|error| self.relay(error))
+        self.pass()?.ask(query).await.map_err(|error| self.relay(error))
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::Run;
-use crate::cancel::Urgency;
-use crate::machine::Event;
+use crate::run::cancel::Urgency;
+use crate::run::machine::Event;
 
 /// After a second Ctrl-C: how long the current step, the undo and the end of the run may still take.
 pub(crate) const HURRIED_STEP: Duration = Duration::from_secs(1);

@@ -14,14 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+pub(super) use entries::Entries;
 use jiff::Timestamp;
 
 use super::{Facts, Orchestrator, Prepared};
-use crate::cancel::Urgency;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Dataset, Node};
-use crate::journal::Entry;
-use crate::machine::Operation;
 use crate::manifest::Window;
 use crate::plan::{Plan, Step};
 use crate::planted::{self, Planted};
@@ -31,8 +29,10 @@ use crate::ports::node::{Claim, ContainerNow, ContainerState, Lease, NodeError, 
 use crate::ports::store::{BackupWriter, StoreError, StoreLock};
 use crate::ports::stream::StreamError;
 use crate::preflight::Finding;
-use crate::report::{Failure, PhaseTime, chain};
-pub(super) use entries::Entries;
+use crate::run::cancel::Urgency;
+use crate::run::journal::Entry;
+use crate::run::machine::Operation;
+use crate::run::report::{Failure, PhaseTime, chain};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
@@ -162,7 +162,7 @@ pub(super) struct Results {
     pub(super) failed_starts: Vec<String>,
     /// Companions that have been reported as down or not ready.
     pub(super) named_down: BTreeSet<NodeName>,
-    /// See [`Report::not_back`](crate::report::Report::not_back). It is known at the end of the run.
+    /// See [`Report::not_back`](crate::run::report::Report::not_back). It is known at the end of the run.
     pub(super) not_back: Vec<NodeName>,
 }
 

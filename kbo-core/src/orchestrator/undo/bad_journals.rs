@@ -9,14 +9,14 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::ids::{NodeName, RunId};
-use crate::journal::{Entry, order};
-use crate::machine::Operation;
 use crate::orchestrator::Orchestrator;
 use crate::plan::{Plan, Prior};
 use crate::ports::journal::Journal;
 use crate::ports::node::{NodeError, NodeFacts};
 use crate::ports::store::StoreError;
-use crate::replaced::Kept;
+use crate::restore::replaced::Kept;
+use crate::run::journal::{Entry, order};
+use crate::run::machine::Operation;
 use crate::text::some_of;
 
 /// Why a journal cannot be used.
@@ -45,7 +45,6 @@ pub(super) async fn entries_of(journal: &dyn Journal) -> Result<Result<Vec<Entry
 
 /// A dead run that could not be undone from its journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct RefusedJournal {
     /// The run that wrote the journal.
     pub run: RunId,

@@ -3,7 +3,7 @@
 use super::Undo;
 use crate::ids::NodeName;
 use crate::plan::Step;
-use crate::undo::undo_steps;
+use crate::run::undo::undo_steps;
 
 impl Undo<'_> {
     /// Whether the undo can go on beside a member that does not stop. A Streams application would keep the state that it has built from

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use super::Undo;
 use super::recovery::Recovered;
 use crate::ids::{NodeName, RunId};
-use crate::machine::Operation;
 use crate::orchestrator::run::Run;
 use crate::orchestrator::run::claim::Unanswered;
 use crate::orchestrator::{Orchestrator, Prepared};
@@ -21,7 +20,8 @@ use crate::planted::{self, Planted};
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{Claim, LeftUndone, NodeError, NodeErrorKind};
 use crate::ports::store::StoreError;
-use crate::report::{Outcome, Report};
+use crate::run::machine::Operation;
+use crate::run::report::{Outcome, Report};
 
 /// A dead run that had to be undone on a node.
 pub type LeftOnNode = (NodeName, LeftUndone);

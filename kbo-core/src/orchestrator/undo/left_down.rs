@@ -6,8 +6,8 @@ use crate::ids::NodeName;
 use crate::inventory::Node;
 use crate::plan::Step;
 use crate::ports::node::{NodeError, NodeErrorKind};
+use crate::run::undo::undo_steps;
 use crate::text::some_of;
-use crate::undo::undo_steps;
 
 impl Undo<'_> {
     /// Whether somebody else has stopped the container that the step would start, or too many controllers for the

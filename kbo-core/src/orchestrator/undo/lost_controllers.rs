@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use super::Undo;
 use super::takeover::KNOWN_SILENT;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::orchestrator::run::hurry::HURRIED_END;
 use crate::ports::node::Claim;
+use crate::run::cancel::Urgency;
 
 impl Undo<'_> {
     /// Whether it is a controller that may have the data of the restore. Its machine may start it on them even if kbo has not.

@@ -1,4 +1,4 @@
-//! The undo of a run that has failed, and the recovery of runs whose process has died. [`crate::undo`] derives the steps from the journal.
+//! The undo of a run that has failed, and the recovery of runs whose process has died. [`crate::run::undo`] derives the steps from the journal.
 //!
 //! What somebody else has stopped stays down. It is reported, and no quorum waits for it. Brokers are not started if their controllers are
 //! left down: the run then needs a person, and names them.
@@ -16,12 +16,13 @@ mod unrecorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use takeover::Looks;
+
 use super::run::{Part, Run};
 use crate::ids::NodeName;
 use crate::plan::Step;
 use crate::ports::node::{ContainerNow, ContainerState, NodeError};
-use crate::whose::{RECREATE, Whose, has_failed_to_start, is_stop_in_doubt, whose_member};
-use takeover::Looks;
+use crate::run::stopped_by::{RECREATE, StoppedBy, has_failed_to_start, is_stop_in_doubt, stopped_by};
 
 /// The part of a run that undoes it.
 pub(crate) type Undo<'a> = Part<'a, UndoState>;
@@ -48,17 +49,17 @@ pub(crate) struct UndoState {
 
 impl Undo<'_> {
     /// Who stopped the container. One that is running counts as ours.
-    async fn whose(&self, name: &NodeName) -> Result<Whose, NodeError> {
+    async fn stopped_by(&self, name: &NodeName) -> Result<StoppedBy, NodeError> {
         let now = self.look_once(name).await?;
         let Some(node) = self.o.cluster.member(name).filter(|_| !now.state.is_up()) else {
-            return Ok(Whose::Ours);
+            return Ok(StoppedBy::Ours);
         };
-        let whose = whose_member(&self.entries.all(), node, &now);
+        let whose = stopped_by(&self.entries.all(), node, &now);
         // An agent that stops a container keeps the lease until it has started it again.
         let is_unleased = self.state().unleased.contains(name) && self.run.lease(name).is_some();
-        if whose == Whose::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
+        if whose == StoppedBy::Ours && is_unleased && self.is_stop_in_doubt(name, &now) {
             let doubt = "is down, and neither the journal nor the node has a record of who stopped it";
-            return Ok(Whose::OursPerhaps(doubt.to_owned()));
+            return Ok(StoppedBy::OursPerhaps(doubt.to_owned()));
         }
         // systemd forgets a unit that has stopped, and with it a start that the journal lacks. A lease would have outlived kbo's own stop.
         // A stop that is meant to last takes none, but keeps a service from being forgotten for an hour.
@@ -67,10 +68,10 @@ impl Undo<'_> {
             None => !self.o.cluster.runner(name).is_container(),
         };
         let is_forgotten = now.incarnation.is_none() && node.role().is_some();
-        if whose == Whose::Ours && is_unproven && is_forgotten && self.entries.is_taken_over() {
+        if whose == StoppedBy::Ours && is_unproven && is_forgotten && self.entries.is_taken_over() {
             return Ok(match has_failed_to_start(&self.entries.all(), node) {
-                true => Whose::OursPerhaps("ended before this run had seen it ready".to_owned()),
-                false => Whose::Theirs("may have been started and stopped".to_owned()),
+                true => StoppedBy::OursPerhaps("ended before this run had seen it ready".to_owned()),
+                false => StoppedBy::Theirs("may have been started and stopped".to_owned()),
             });
         }
         Ok(whose)
@@ -90,8 +91,8 @@ impl Undo<'_> {
         if self.run.absences().left_alone.contains(name) {
             return Ok(true);
         }
-        Ok(match self.whose(name).await? {
-            Whose::Theirs(what) => {
+        Ok(match self.stopped_by(name).await? {
+            StoppedBy::Theirs(what) => {
                 self.run.absences().left_alone.insert(name.clone());
                 let remedy = match self.run.seen().get(name).map(|now| now.state) {
                     Some(ContainerState::Missing) => RECREATE.to_owned(),
@@ -104,12 +105,12 @@ impl Undo<'_> {
                 ));
                 true
             }
-            Whose::OursPerhaps(what) => {
+            StoppedBy::OursPerhaps(what) => {
                 let text = format!("{} {what}; kbo starts it anyway", self.o.cluster.called(name));
                 self.run.attend(text);
                 false
             }
-            Whose::Ours => false,
+            StoppedBy::Ours => false,
         })
     }
 

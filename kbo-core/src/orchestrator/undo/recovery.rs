@@ -7,8 +7,6 @@ use jiff::Timestamp;
 
 use super::bad_journals::{Refusal, entries_of};
 use crate::ids::{NodeName, RunId};
-use crate::journal::Entry;
-use crate::machine::{Event, Operation, Phase};
 use crate::orchestrator::run::Run;
 use crate::orchestrator::run::hurry::HURRIED_UNDO;
 use crate::orchestrator::{Facts, LeftOnNode, Orchestrator, Prepared, RefusedJournal};
@@ -18,11 +16,12 @@ use crate::ports::journal::Journal;
 use crate::ports::monitor::MonitorEvent;
 use crate::ports::node::{CleanRequest, NodeError};
 use crate::ports::store::StoreError;
-use crate::report::{Outcome, Report};
+use crate::run::journal::Entry;
+use crate::run::machine::{Event, Operation, Phase};
+use crate::run::report::{Outcome, Report};
 
 /// Result of a recovery.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Recovered {
     /// Reports of the runs that were undone, oldest first. A restart of brokers that was necessary for others is among
     /// them if something went wrong.

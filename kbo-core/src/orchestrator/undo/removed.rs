@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Undo;
 use crate::ids::NodeName;
-use crate::undo::{forgotten, left_swapped, unconfigured};
+use crate::run::undo::{forgotten, left_swapped, unconfigured};
 
 /// Kafka lists a broker that has died until its session ends, by default for 9 s.
 const UNTIL_FENCED: Duration = Duration::from_secs(15);

@@ -12,20 +12,20 @@ use futures_util::future::join_all;
 
 use super::Undo;
 use super::takeover::Looks;
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::inventory::{Member, Node};
-use crate::journal::Entry;
-use crate::machine::Event;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::Halt;
 use crate::plan::{Failing, Plan, Step};
 use crate::planted::{self, Planted};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{NodeError, NodeErrorKind};
-use crate::report::Failure;
-use crate::undo::undo_steps;
-use crate::whose::Whose;
+use crate::run::cancel::Urgency;
+use crate::run::journal::Entry;
+use crate::run::machine::Event;
+use crate::run::report::Failure;
+use crate::run::stopped_by::StoppedBy;
+use crate::run::undo::undo_steps;
 
 /// Longest pause before postponed steps are retried.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
@@ -496,7 +496,7 @@ impl Undo<'_> {
                 continue;
             }
             // If an operator has stopped a node that was ready, this is reported as such.
-            let is_theirs = matches!(self.whose(name).await, Ok(Whose::Theirs(_)));
+            let is_theirs = matches!(self.stopped_by(name).await, Ok(StoppedBy::Theirs(_)));
             if is_theirs && self.is_stopped_by_another(name).await.unwrap_or(false) {
                 continue;
             }

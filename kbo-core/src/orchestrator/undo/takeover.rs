@@ -9,11 +9,11 @@ use futures_util::future::join_all;
 
 use super::Undo;
 use crate::ids::NodeName;
-use crate::journal::Entry;
 use crate::planted::{self, Planted};
 use crate::ports::node::{
     Claim, ClaimReport, ContainerNow, Held, NodeError, NodeErrorKind, NodeTransport, StartedAlone,
 };
+use crate::run::journal::Entry;
 
 /// Deadline for a node that did not answer before.
 pub(super) const KNOWN_SILENT: Duration = Duration::from_secs(10);

@@ -5,11 +5,11 @@ use futures_util::future::join_all;
 
 use super::Undo;
 use crate::ids::NodeName;
-use crate::journal::Entry;
 use crate::plan::{PlannedTopics, Step, TopicTask};
 use crate::ports::node::{Held, NodeError, NodeErrorKind};
-use crate::streams::STATE;
-use crate::undo::undo_steps;
+use crate::restore::streams::STATE;
+use crate::run::journal::Entry;
+use crate::run::undo::undo_steps;
 
 /// Whether a node that has failed so may tell a later recovery.
 fn may_tell(error: &NodeError) -> bool {

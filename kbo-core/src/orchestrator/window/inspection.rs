@@ -10,16 +10,16 @@ use futures_util::future::join_all;
 
 use super::WindowWatch;
 use crate::ids::NodeName;
-use crate::journal::StepOutcome;
-use crate::machine::Operation;
 use crate::orchestrator::run::{Halt, StepError, wrong};
 use crate::orchestrator::{Orchestrator, Prepared};
 use crate::plan::Step;
 use crate::planted::{self, Planted};
 use crate::ports::node::{ContainerNow, ContainerState, NodeError, NodeErrorKind, Probe, ProbeRequest, StopOutcome};
 use crate::preflight::Finding;
+use crate::run::journal::StepOutcome;
+use crate::run::machine::Operation;
+use crate::run::stopped_by::{RECREATE, StoppedBy, disturbance, is_started_since, stopped_by_before_start};
 use crate::text::some_of;
-use crate::whose::{RECREATE, Whose, disturbance, is_started_since, whose_before_start};
 
 /// Deadline for an inspection that only provides information.
 const BRIEFLY: Duration = Duration::from_secs(10);
@@ -280,8 +280,8 @@ impl WindowWatch<'_> {
             now => now.ok().filter(|now| !now.state.is_up()),
         };
         let judged = (self.o.cluster.member(name).zip(now))
-            .map(|(node, now)| whose_before_start(&self.entries.all(), node, &now));
-        let Some(Whose::Theirs(what)) = judged else {
+            .map(|(node, now)| stopped_by_before_start(&self.entries.all(), node, &now));
+        let Some(StoppedBy::Theirs(what)) = judged else {
             return Ok(());
         };
         let text = format!(

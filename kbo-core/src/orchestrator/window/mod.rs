@@ -20,13 +20,13 @@ use super::run::{Halt, Part, Run, StepError, wrong};
 use super::undo::takeover::Looks;
 use crate::ids::NodeName;
 use crate::inventory::Member;
-use crate::journal::Entry;
-use crate::machine::{Operation, Phase};
 use crate::plan::Step;
-use crate::planted::{self, Mistake, Planted};
+use crate::planted::{self, Planted};
 use crate::ports::node::{NodeError, NodeErrorKind};
-use crate::report::Failure;
-use crate::whose::{disturbance, last_known_member};
+use crate::run::journal::Entry;
+use crate::run::machine::{Operation, Phase};
+use crate::run::report::Failure;
+use crate::run::stopped_by::{disturbance, last_known};
 
 /// How long a node is asked again after the snapshots. An engine that restarts is back by then.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
@@ -129,7 +129,7 @@ impl WindowWatch<'_> {
         let transport = self.o.transport(name)?;
         let now = self.o.persistently(LOOK_AGAIN, || transport.look()).await?;
         let known = self.o.cluster.member(name);
-        let known = known.and_then(|node| last_known_member(&self.entries.all(), node));
+        let known = known.and_then(|node| last_known(&self.entries.all(), node));
         let known = known.or_else(|| self.run.seen().get(name).cloned());
         let early = self.state().early.get(name).cloned();
         Ok(early.or_else(|| known.and_then(|known| disturbance(&known, &now))))
@@ -367,7 +367,7 @@ impl WindowWatch<'_> {
                 .map(|node| &node.name);
             stops.extend(brokers.filter(|name| steps.contains(&Step::start(name))));
         }
-        if planted::is(Mistake::UndoneBehindCompanions) {
+        if planted::is(Planted::UndoneBehindCompanions) {
             stops.retain(|name| !self.plan.is_unswapped_companion(name));
         }
         let ordered = self.o.cluster.members().rev().map(Member::name);

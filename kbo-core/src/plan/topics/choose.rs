@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::{FormerTopic, Offsets, PlannedTopic, PlannedTopics};
-use crate::finding::Finding;
 use crate::ids::NodeName;
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
+use crate::run::finding::Finding;
 use crate::text::{counted, some_of};
-use crate::topics::{Committed, Picture, Topic, is_internal};
+use crate::topics::{ClusterContents, Committed, Topic, is_internal};
 
 /// The input of the decisions.
 pub(crate) struct Choice<'a> {
     /// The backup.
-    pub(crate) then: &'a Picture,
+    pub(crate) then: &'a ClusterContents,
     /// The cluster.
-    pub(crate) today: &'a Picture,
+    pub(crate) today: &'a ClusterContents,
     /// For each archive's name: its node, and whether that had stopped cleanly.
     pub(crate) archives: BTreeMap<String, (NodeName, bool)>,
     /// The running brokers with their `node.id`.

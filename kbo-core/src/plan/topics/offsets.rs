@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::{FormerTopic, PlannedTopic, PlannedTopics};
-use crate::finding::Finding;
 use crate::ports::topics::StagedPartition;
+use crate::run::finding::Finding;
 use crate::text::some_of;
 use crate::topics::Committed;
 

@@ -2,13 +2,13 @@ use jiff::Timestamp;
 
 use super::*;
 use crate::inventory::{Node, Role};
-use crate::journal::Entry;
 use crate::ports::node::ContainerState;
-use crate::topics::{Assigned, Deletion, Held, Partition, Picture, Replica, Segment, Topic, Transaction};
-use crate::undo::undo_steps;
+use crate::run::journal::Entry;
+use crate::run::undo::undo_steps;
+use crate::topics::{Assigned, ClusterContents, Deletion, Held, Partition, Replica, Segment, Topic, Transaction};
 
 /// A picture of the topic `t`, whose partitions have the offsets 0..100 and are in leader epoch 5.
-fn picture(id: &str, replicas: &[&[i32]]) -> Picture {
+fn picture(id: &str, replicas: &[&[i32]]) -> ClusterContents {
     let partition = |replicas: &&[i32]| Partition {
         assigned: Assigned {
             replicas: replicas.to_vec(),
@@ -29,13 +29,13 @@ fn picture(id: &str, replicas: &[&[i32]]) -> Picture {
         config: BTreeMap::new(),
         partitions: (0..).zip(replicas.iter().map(partition)).collect(),
     };
-    Picture {
+    ClusterContents {
         topics: BTreeMap::from([("t".to_owned(), topic)]),
-        ..Picture::default()
+        ..ClusterContents::default()
     }
 }
 
-fn changed(change: impl FnOnce(&mut Topic)) -> Picture {
+fn changed(change: impl FnOnce(&mut Topic)) -> ClusterContents {
     let mut picture = picture("a", &[&[1]]);
     change(picture.topics.get_mut("t").unwrap());
     picture
@@ -50,11 +50,11 @@ fn name(id: i32) -> NodeName {
 }
 
 /// Plans `t` on the brokers 1 to 3. Returns the findings as text.
-fn chosen(then: &Picture, today: &Picture) -> (PlannedTopics, String) {
+fn chosen(then: &ClusterContents, today: &ClusterContents) -> (PlannedTopics, String) {
     chosen_with(false, then, today)
 }
 
-fn chosen_with(with_groups: bool, then: &Picture, today: &Picture) -> (PlannedTopics, String) {
+fn chosen_with(with_groups: bool, then: &ClusterContents, today: &ClusterContents) -> (PlannedTopics, String) {
     let choice = Choice {
         then,
         today,
@@ -85,7 +85,7 @@ fn planned(roles: &[Role], replicas: &[i32]) -> (Plan, Cluster, Prior) {
         .iter()
         .map(|node| (node.name.clone(), ContainerState::Running))
         .collect();
-    let (topics, _) = chosen(&picture("a", &[replicas]), &Picture::default());
+    let (topics, _) = chosen(&picture("a", &[replicas]), &ClusterContents::default());
     (
         Plan::restore_topics(RunId::at(Timestamp::UNIX_EPOCH), topics, &cluster, &prior),
         cluster,
@@ -107,7 +107,7 @@ const SEPARATE: [Role; 4] = [Role::Broker, Role::Broker, Role::Broker, Role::Con
 fn a_topic_is_created_again_only_if_its_partitions_or_replicas_do_not_do() {
     let then = picture("a", &[&[1, 2]]);
     for (today, is_created, replicas) in [
-        (Picture::default(), true, vec![1, 2]),
+        (ClusterContents::default(), true, vec![1, 2]),
         (picture("a", &[&[3]]), false, vec![3]),
         (picture("a", &[&[2, 3], &[2, 3]]), true, vec![1, 2]),
         (picture("b", &[&[3, 2, 1]]), false, vec![3, 2, 1]),
@@ -120,17 +120,17 @@ fn a_topic_is_created_again_only_if_its_partitions_or_replicas_do_not_do() {
 
 #[test]
 fn brokers_that_are_gone_are_replaced_as_far_as_there_are_others() {
-    let (plan, told) = chosen(&picture("a", &[&[9, 1], &[3, 9]]), &Picture::default());
+    let (plan, told) = chosen(&picture("a", &[&[9, 1], &[3, 9]]), &ClusterContents::default());
     assert_eq!(plan.topics["t"].shape.replicas, [[1, 2], [3, 2]]);
     assert_eq!(told, "");
-    let (_, told) = chosen(&picture("a", &[&[9, 1, 2, 3]]), &Picture::default());
+    let (_, told) = chosen(&picture("a", &[&[9, 1, 2, 3]]), &ClusterContents::default());
     assert!(told.contains("t had 4 replicas and gets 3"), "{told}");
 }
 
 #[test]
 fn epochs_stay_only_if_the_same_topic_has_reached_them() {
     let then = picture("a", &[&[1]]);
-    let resets = |today: &Picture| chosen(&then, today).0.topics["t"].partitions[0].1.resets_epochs;
+    let resets = |today: &ClusterContents| chosen(&then, today).0.topics["t"].partitions[0].1.resets_epochs;
     assert!(!resets(&then));
     assert!(resets(&picture("b", &[&[1]])));
     assert!(resets(&changed(|topic| topic
@@ -143,7 +143,7 @@ fn epochs_stay_only_if_the_same_topic_has_reached_them() {
 
 #[test]
 fn what_cannot_be_restored_exactly_is_refused() {
-    let (usual, none) = (picture("a", &[&[1]]), Picture::default());
+    let (usual, none) = (picture("a", &[&[1]]), ClusterContents::default());
     let tiered = changed(|topic| {
         drop(
             topic
@@ -206,7 +206,7 @@ fn half_of_the_voters_are_no_quorum_and_three_of_five_are() {
 }
 
 /// The picture with a group that has committed this offset.
-fn read_to(offset: i64, mut picture: Picture) -> Picture {
+fn read_to(offset: i64, mut picture: ClusterContents) -> ClusterContents {
     picture
         .groups
         .insert("g".to_owned(), vec![Committed::at("t", 0, offset)]);
@@ -232,9 +232,9 @@ fn valid_offsets_stay_and_all_others_are_set_so_that_no_record_is_skipped() {
         (read_to(7, picture("b", two)), Some(50), Some(0)),
         (picture("a", one), None, None),
         (picture("b", one), Some(50), None),
-        (Picture::default(), Some(50), None),
+        (ClusterContents::default(), Some(50), None),
     ] {
-        let set = |with_groups, then: &Picture| {
+        let set = |with_groups, then: &ClusterContents| {
             let plan = chosen_with(with_groups, then, &today).0;
             due(&plan, GroupKind::Consumer).first().map(|(_, offset)| *offset)
         };
@@ -250,7 +250,7 @@ fn valid_offsets_stay_and_all_others_are_set_so_that_no_record_is_skipped() {
 
 #[test]
 fn an_offset_of_the_backup_beyond_its_end_goes_back_too() {
-    let plan = chosen(&read_to(150, picture("a", &[&[1]])), &Picture::default()).0;
+    let plan = chosen(&read_to(150, picture("a", &[&[1]])), &ClusterContents::default()).0;
     assert_eq!(due(&plan, GroupKind::Consumer), [(0, 100)]);
 }
 
@@ -260,7 +260,7 @@ fn share_groups_of_a_deleted_topic_come_back_unasked() {
     then.shares = std::mem::take(&mut then.groups);
     assert_eq!(due(&chosen(&then, &then).0, GroupKind::Share), []);
 
-    let (topics, told) = chosen(&then, &Picture::default());
+    let (topics, told) = chosen(&then, &ClusterContents::default());
     assert_eq!((due(&topics, GroupKind::Share), told.as_str()), (vec![(0, 100)], ""));
     let (without, cluster, prior) = planned(&SEPARATE, &[1]);
     let with = Plan::restore_topics(without.run.clone(), topics, &cluster, &prior);
@@ -356,7 +356,7 @@ fn the_plan_says_which_transactions_it_commits_and_which_deleted_records_may_com
             ..Deletion::default()
         });
     });
-    let (topics, findings) = chosen(&then, &Picture::default());
+    let (topics, findings) = chosen(&then, &ClusterContents::default());
     let (_, staged) = &topics.topics["t"].partitions[0];
     assert_eq!((staged.end, &staged.commits[..]), (102, &[41][..]));
     for text in ["t-0 from offset 80", "are committed", "t-0 before offset 30"] {
@@ -409,7 +409,7 @@ fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
     );
     let restored = |today| chosen_with(true, &then, today).0.due(GroupKind::Consumer);
     assert_eq!(restored(&today), groups(&[("fast", 20), ("gone", 61), ("new", 61)]));
-    let deleted = Picture::default();
+    let deleted = ClusterContents::default();
     assert_eq!(restored(&deleted), groups(&[("fast", 20), ("gone", 61)]));
 }
 
@@ -442,7 +442,7 @@ fn a_cut_at_the_first_offset_keeps_nothing() {
         });
         replica.end = 0;
     });
-    let (plan, _) = chosen(&then, &Picture::default());
+    let (plan, _) = chosen(&then, &ClusterContents::default());
     assert!(plan.rewinds());
     assert_eq!(
         plan.lines()[1],
@@ -462,7 +462,7 @@ fn holders_are_those_of_the_deleted_topic_and_of_the_restored_one() {
 #[test]
 fn a_partition_is_sole_if_it_has_one_replica() {
     let is_sole = |replicas| {
-        chosen(&picture("a", &[replicas]), &Picture::default()).0.topics["t"].partitions[0]
+        chosen(&picture("a", &[replicas]), &ClusterContents::default()).0.topics["t"].partitions[0]
             .1
             .is_sole
     };

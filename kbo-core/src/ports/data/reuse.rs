@@ -23,7 +23,6 @@ pub fn undo_reserve(linked: u64, tails: u64) -> u64 {
 
 /// What is read of an archive. All but catalog and index come as an archive in chunks, whose content the store has verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Selection {
     /// A line of JSON for each [`CatalogFile`].
     Catalog,
@@ -48,7 +47,6 @@ impl Selection {
 
 /// What a node receives for staging.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Delivery {
     /// The whole archive.
     #[default]
@@ -68,7 +66,6 @@ impl Delivery {
 
 /// A file of an archive, by its hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CatalogFile {
     /// Its position among the archive's entries, from 0.
     pub number: u64,
@@ -102,8 +99,7 @@ impl CatalogFile {
 
 /// How a node compares files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Scrutiny {
+pub enum CompareMode {
     /// It hashes them.
     Hash,
     /// It hashes them, except for segments that it has verified before.
@@ -118,7 +114,6 @@ pub enum Scrutiny {
 
 /// Asks a node to compare files of its data archive with the live ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReuseRequest {
     /// The run whose work folder holds what matches.
     pub run: RunId,
@@ -127,7 +122,7 @@ pub struct ReuseRequest {
     /// The next files of the catalog.
     pub files: Vec<CatalogFile>,
     /// How they are compared.
-    pub scrutiny: Scrutiny,
+    pub scrutiny: CompareMode,
     /// Most bytes that the swap may have to move for the links to these files, while the cluster is down.
     pub tail_budget: u64,
     /// For the display of progress: bytes of the archive's files that the node already holds, and of all.
@@ -136,7 +131,7 @@ pub struct ReuseRequest {
 
 impl ReuseRequest {
     /// The first request for an archive, still without files.
-    pub fn new(run: RunId, dirs: Vec<DirRecord>, scrutiny: Scrutiny) -> Self {
+    pub fn new(run: RunId, dirs: Vec<DirRecord>, scrutiny: CompareMode) -> Self {
         Self {
             run,
             dirs,
@@ -150,7 +145,6 @@ impl ReuseRequest {
 
 /// What a node has of the files of a [`ReuseRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReuseReport {
     /// How many of their first bytes it holds, by the files' numbers.
     pub held: BTreeMap<u64, u64>,
@@ -211,7 +205,6 @@ impl StableOffsets {
 
 /// What a restore has sent to its nodes, and what they already had.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Traffic {
     /// Bytes sent: compressed content, and hashes.
     pub sent_bytes: u64,

@@ -1,6 +1,7 @@
 //! What follows from the table of operations. Adding an operation changes nothing here.
 
-/// Reads the table. Expands to [`Asked`](super::Asked), the deadlines, the ports of every decorator, and two macros for other crates.
+/// Reads the table. Expands to [`Operation`](super::Operation), [`Asked`](super::Asked), the deadlines, the ports of every decorator, and
+/// a macro for the protocol.
 macro_rules! operations {
     ($($Port:ident {
         $(
@@ -13,13 +14,17 @@ macro_rules! operations {
             }
         )*
         $(custom fn $custom:ident($($custom_arg:ident: $CustomArg:ty),*) -> $CustomOut:ty = $handler:ident;)*
-        $(extension fn $extension:ident($request:ident: &$($Request:ident)::+) -> $($Answer:ident)::+ {
-            repeatable: $extension_repeatable:literal,
-            lease: $lease:expr,
-            deadline: $extension_deadline:expr,
-            decorators_see: $asked:expr,
-        })*
     })*) => {
+        /// An operation that a client can request.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Operation {
+            $($($(#[$doc])+ $Op,)*)*
+            /// Streams a snapshot as an archive.
+            Archive,
+            /// Unpacks an archive beside the live directories.
+            Stage,
+        }
+
         /// The operation, with its request if a decorator depends on it. Archive streams have their own methods.
         #[derive(Debug, Clone, Copy)]
         pub enum Asked<'a> {
@@ -76,32 +81,9 @@ macro_rules! operations {
             $(async fn $custom(&self $(, $custom_arg: $CustomArg)*) -> Result<$CustomOut, NodeError> {
                 self.$handler($($custom_arg),*).await
             })*
-            $(async fn $extension(&self, $request: &super::$($Request)::+) -> Result<super::$($Answer)::+, NodeError> {
-                self.pass_within($extension_deadline, $asked, &|| self.inner().$extension($request)).await
-            })*
         })*
 
-        $($(impl Extension for super::$($Request)::+ {
-            type Reply = super::$($Answer)::+;
-            const NAME: &'static str = stringify!($extension);
-            const REPEATABLE: bool = $extension_repeatable;
-
-            fn lease(&self) -> LeaseRule<'_> {
-                #[allow(unused_variables, clippy::allow_attributes, reason = "a row may have one rule for all requests")]
-                let $request = self;
-                $lease
-            }
-
-            fn perform<'a, N>(&'a self, node: &'a N) -> Answer<'a, Self::Reply>
-            where
-                N: NodeData + NodeContainer + NodeKafka + NodeFiles + Fence,
-            {
-                node.$extension(self)
-            }
-        })*)*
-
         /// Calls a macro with the columns that the agent's protocol needs.
-        #[doc(hidden)]
         #[macro_export]
         macro_rules! wire_operations {
             ($then:ident) => {
@@ -110,22 +92,8 @@ macro_rules! operations {
                         $Op $(($Sent))? -> $Reply $(($Received))?, agent $(.$server)+($($passed)?)
                     })*
                     $(custom fn $custom($($custom_arg: $CustomArg),*) -> $CustomOut = $handler;)*
-                    $(extension $extension($crate::ports::$($Request)::+);)*
                 })* }
             };
-        }
-
-        /// Within the `impl` of a port, passes each of its extensions to `self.extension(request)`. The signature is the one that
-        /// `async_trait` writes, which does not look into macros.
-        #[doc(hidden)]
-        #[macro_export]
-        macro_rules! forward_extensions {
-            $(($Port) => {$(
-                fn $extension<'s: 'f, 'r: 'f, 'f>(&'s self, request: &'r $crate::ports::$($Request)::+)
-                -> $crate::ports::decorator::Answer<'f, $crate::ports::$($Answer)::+> where Self: 'f {
-                    Box::pin(self.extension(request))
-                }
-            )*};)*
         }
     };
 }

@@ -4,10 +4,10 @@
 //!
 //! # Adding an operation
 //!
-//! 1. Its port in `kbo-core/src/ports/`: request, reply, and a method whose default refuses.
-//! 2. This file: an `extension` row under that port, like `serving`.
-//! 3. That port of `LocalNode` in `kbo-transport/src/node/`: the work.
-//! 4. That port of `FakeHost` in `kbo-testing/src/host.rs`: the fake.
+//! 1. Its port in `kbo-core/src/ports/`: request, reply and method.
+//! 2. This file: a row under that port, like `serving`.
+//! 3. That port of `LocalNode` in `kbo-node/src/local/`: the work.
+//! 4. That port of the fakes in `kbo-testing/src/`, which the compiler lists. `FakeHost` does the work.
 //! 5. A test in `kbo-testing/src/conformance/`.
 //! 6. The list of tests in `kbo-testing/src/conformance/mod.rs`.
 //!
@@ -15,9 +15,8 @@
 //!
 //! # Rows
 //!
-//! A plain row has a variant in [`Operation`], [`Asked`] and the protocol's `Request`. Those enums are released and exhaustive, so a
-//! new operation is an `extension`, which needs no variant. A `custom` row is no single exchange of messages: each transport has the
-//! method that the row names, and it is never repeated.
+//! A row becomes a variant of [`Operation`], [`Asked`] and the protocol's `Request`. A `custom` row is no single exchange of messages:
+//! each transport has the method that the row names, and it is never repeated.
 //!
 //! | column | says |
 //! |---|---|
@@ -27,8 +26,6 @@
 //! | `log` | its name in the agent's log |
 //! | `serve` | what the agent calls: its own method, which minds the lease, or the node's |
 //! | `then` | a method of the decorator that gets the reply |
-//! | `lease` | the [`LeaseRule`] of an extension |
-//! | `decorators_see` | the plain operation that an extension resembles most |
 
 mod expand;
 mod kinds;
@@ -36,11 +33,11 @@ mod kinds;
 use std::time::Duration;
 
 use self::kinds::Limit::{Fixed, Linking, Patience, PatiencePlus, TwicePatiencePlus};
-pub use self::kinds::{Deadline, Extension, LeaseRule, Limit, Operation};
-use super::data::reuse::Scrutiny;
-use super::decorator::{Answer, Decorator};
+pub use self::kinds::{Deadline, Limit};
+use super::data::reuse::{ReuseReport, ReuseRequest};
+use super::decorator::Decorator;
 use super::node::*;
-use super::serving::ServingRequest;
+use super::serving::{ServingAnswer, ServingRequest};
 use super::stream::{ByteSink, ByteSource};
 use crate::ids::RunId;
 use crate::inventory::Dataset;
@@ -113,17 +110,14 @@ expand::operations! {
             serve: agent.clean(request), repeatable: true,
             deadline: (CLEAN, "remove work folders"),
         }
+        /// Compares the live files with those of a backup, so that a restore can reuse them.
+        fn reuse(request: &ReuseRequest) -> ReuseReport {
+            wire: Reuse(ReuseRequest) -> Reuse(ReuseReport), log: "reuse",
+            serve: agent.reuse(&request), repeatable: false,
+            deadline: (FACTS, "compare its files with the backup"),
+        }
         custom fn archive(request: &ArchiveRequest, sink: &mut dyn ByteSink) -> ArchiveReport = pass_archive;
         custom fn stage(request: &StageRequest, source: &mut dyn ByteSource) -> StageReport = pass_stage;
-        extension fn reuse(request: &data::reuse::ReuseRequest) -> data::reuse::ReuseReport {
-            repeatable: false,
-            lease: match request.scrutiny {
-                Scrutiny::Estimate | Scrutiny::Seal => LeaseRule::Check,
-                _ => LeaseRule::Take(&request.run),
-            },
-            deadline: (FACTS, "compare its files with the backup"),
-            decorators_see: Asked::Space,
-        }
     }
 
     NodeContainer {
@@ -154,11 +148,11 @@ expand::operations! {
                 (if may_pull { CONTAINER } else { TwicePatiencePlus(START) }, "change or compare its container")
             },
         }
-        extension fn probe(request: &container::ProbeRequest) -> container::Probe {
-            repeatable: true,
-            lease: LeaseRule::Check,
+        /// Asks whether a companion is ready.
+        fn probe(request: &ProbeRequest) -> Probe {
+            wire: Probe(ProbeRequest) -> Probe(Probe), log: "probe",
+            serve: agent.probe(&request), repeatable: true,
             deadline: (PatiencePlus(START), "tell whether it is ready"),
-            decorators_see: Asked::Look,
         }
     }
 
@@ -192,16 +186,16 @@ expand::operations! {
                 TopicsRequest::StageAside { .. } => (COPY, "stage the partitions that were set aside"),
             },
         }
-        extension fn serving(request: &serving::ServingRequest) -> serving::ServingAnswer {
-            repeatable: true,
-            lease: match request {
-                ServingRequest::Keep { run, .. } => LeaseRule::Own(run),
-                ServingRequest::StageDisplaced { run, .. } => LeaseRule::Take(run),
-                ServingRequest::Topics(_) => LeaseRule::Read,
-                _ => LeaseRule::Check,
+        /// Inspects or changes what Kafka serves after a restore.
+        fn serving(request: &ServingRequest) -> ServingAnswer {
+            wire: Serving(ServingRequest) -> Serving(ServingAnswer), log: "serving",
+            serve: agent.serving(&request), repeatable: true,
+            deadline(request: &ServingRequest): match request {
+                ServingRequest::Keep { .. } => (Linking, "set partitions aside"),
+                ServingRequest::Displaced { .. } => (FACTS, "read the partitions that it keeps"),
+                ServingRequest::StageDisplaced { .. } => (COPY, "stage the partitions that were set aside"),
+                _ => (Patience, "ask its Kafka"),
             },
-            deadline: same_work(request).as_ref().map_or(Asked::Kafka, Asked::Topics).deadline(),
-            decorators_see: same_work(request).as_ref().map_or(Asked::Kafka, Asked::Topics),
         }
     }
 
@@ -256,18 +250,5 @@ expand::operations! {
             deadline: (LEASE, "release its lease"),
         }
         custom fn release() -> () = pass_release;
-    }
-}
-
-/// For a request about files: the one about topics that does the same work, and takes as long.
-fn same_work(request: &ServingRequest) -> Option<TopicsRequest> {
-    match request.clone() {
-        ServingRequest::Keep { run, topics } => Some(TopicsRequest::SetAside { run, topics }),
-        ServingRequest::Displaced { run, .. } => Some(TopicsRequest::CheckUndone(run)),
-        ServingRequest::StageDisplaced { run, .. } => Some(TopicsRequest::StageAside {
-            run,
-            partitions: vec![],
-        }),
-        _ => None,
     }
 }

@@ -8,8 +8,8 @@ use std::{fmt, fs, io};
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use kbo_archive::disk::regular;
 use kbo_core::config::bucket::Credentials;
+use kbo_disk::regular;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use serde::Deserialize;

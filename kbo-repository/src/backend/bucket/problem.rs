@@ -84,7 +84,7 @@ impl Problem {
             at = error.source();
         }
         // The library could not read the response.
-        Self::Garbled(one_line(&kbo_core::report::chain(error)).into_owned())
+        Self::Garbled(one_line(&kbo_core::run::report::chain(error)).into_owned())
     }
 
     /// Whether the server is there and has understood the request.
@@ -130,7 +130,7 @@ impl Problem {
 fn meaning(status: u16, code: &str) -> &'static str {
     match (status, code) {
         (_, "NoSuchBucket") => "the bucket does not exist: create it, or correct storage.repository",
-        (_, "InvalidObjectState") => crate::losses::ARCHIVED,
+        (_, "InvalidObjectState") => crate::upkeep::losses::ARCHIVED,
         (_, "InvalidAccessKeyId") => "the server does not know the access key",
         (_, "SignatureDoesNotMatch") => "the secret of the access key is wrong",
         (_, "ExpiredToken") => "the access key has expired",

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use http_body_util::{BodyStream, StreamBody};
 use kbo_core::config::bucket::Bucket as Settings;
 use kbo_core::manifest::Sha256;
-use kbo_core::report::Requests;
+use kbo_core::run::report::Requests;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -22,7 +22,7 @@ use reqwest::{Certificate, Client, Method, NoProxy, Proxy, redirect};
 
 use super::problem::Problem;
 use crate::backend::LONGEST;
-use crate::crypto::hash;
+use crate::format::crypto::hash;
 
 /// The checksum of an object. Servers send it if the request has a header that asks for it.
 const CHECKSUM: &str = "x-amz-checksum-sha256";
@@ -116,7 +116,7 @@ impl Wire {
     pub(super) fn new(settings: &Settings, counts: &Arc<Counts>) -> io::Result<Self> {
         let of_key = |key: &str| {
             let key = key.to_owned();
-            move |error: reqwest::Error| io::Error::other(format!("{key}: {}", kbo_core::report::chain(&error)))
+            move |error: reqwest::Error| io::Error::other(format!("{key}: {}", kbo_core::run::report::chain(&error)))
         };
         let mut client = Client::builder()
             .user_agent(concat!("kbo/", env!("CARGO_PKG_VERSION")))
@@ -124,7 +124,7 @@ impl Wire {
             // The signature of a request is for one server.
             .redirect(redirect::Policy::none());
         if let Some(ca) = &settings.ca {
-            let pem = kbo_archive::disk::regular::read(ca, 16 << 20)
+            let pem = kbo_disk::regular::read(ca, 16 << 20)
                 .map_err(|error| io::Error::other(format!("s3.ca = {}: {error}", ca.display())))?;
             let known = Certificate::from_pem_bundle(&pem).map_err(of_key("s3.ca"))?;
             if known.is_empty() {

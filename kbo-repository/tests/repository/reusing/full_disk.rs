@@ -39,11 +39,11 @@ async fn an_undo_on_a_full_disk_uses_its_reserve_or_says_what_to_free() {
         let backup = node.backup().await;
         node.append(SEGMENT, 100);
         let before = files(node.live());
-        let (run, _) = node.restore(&backup, Scrutiny::Hash).await;
+        let (run, _) = node.restore(&backup, CompareMode::Hash).await;
         node.append(SEGMENT, written);
         disk.leave(0);
         if written == 300 {
-            let error = kbo_core::report::chain(&swap::swap_back(&run, &node.dirs).unwrap_err());
+            let error = kbo_core::run::report::chain(&swap::swap_back(&run, &node.dirs).unwrap_err());
             assert!(error.contains("must be free"), "{error}");
             disk.leave(400 * BATCH + (64 << 10));
         }
@@ -60,14 +60,14 @@ async fn without_room_nothing_is_copied_and_an_undone_return_keeps_what_clients_
     let backup = node.backup().await;
     disk.leave(400_000);
     let run = node.run();
-    let copied = node.compare(&run, &backup, Scrutiny::Hash, None).await.held;
+    let copied = node.compare(&run, &backup, CompareMode::Hash, None).await.held;
     assert_eq!(Vec::from_iter(copied.into_values()), [30 * BATCH]);
     node.clean(CleanRequest::Run(run));
 
-    let ((run, _), back) = (node.restore(&backup, Scrutiny::Hash).await, node.run());
+    let ((run, _), back) = (node.restore(&backup, CompareMode::Hash).await, node.run());
     node.clean(CleanRequest::RunKeepingPrevious(run.clone()));
-    kbo_archive::partitions::displaced(&run, true, &node.dirs).unwrap_err();
-    kept::stage(&back, &run, &node.dirs).unwrap();
+    kbo_node::data::partitions::displaced(&run, true, &node.dirs).unwrap_err();
+    previous_data::stage(&back, &run, &node.dirs).unwrap();
     swap::swap(&back, &node.dirs).unwrap();
     node.append(SEGMENT, 3);
     open(&node.live().join(SEGMENT))
@@ -75,7 +75,7 @@ async fn without_room_nothing_is_copied_and_an_undone_return_keeps_what_clients_
         .unwrap();
     swap::swap_back(&back, &node.dirs).unwrap();
     node.clean(CleanRequest::Run(back.clone()));
-    let kept = kbo_archive::partitions::displaced(&back, true, &node.dirs).unwrap();
+    let kept = kbo_node::data::partitions::displaced(&back, true, &node.dirs).unwrap();
     assert_eq!(
         Vec::from_iter(kept.into_iter().map(|one| one.lacking)),
         [Some(200..203)]

@@ -18,7 +18,7 @@ async fn the_first_reset_trusts_what_the_backup_has_hashed_while_the_last_batch_
             open(&node.live().join(SEGMENT)).write_all_at(b"rot", rot).unwrap();
             let run = node.run();
             let report = node
-                .compare(&run, &backup, Scrutiny::TrustVerified, Some(i64::MAX))
+                .compare(&run, &backup, CompareMode::TrustVerified, Some(i64::MAX))
                 .await;
             assert_eq!(report.linked[&0], batches * BATCH);
             node.clean(CleanRequest::Run(run));

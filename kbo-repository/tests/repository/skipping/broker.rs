@@ -5,17 +5,16 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use kbo_archive::chunked::{self, Receiver};
-use kbo_archive::node::reuse;
-use kbo_archive::{DirSpec, snapshot, swap};
 use kbo_core::ids::RunId;
-use kbo_core::inventory::Dataset;
+use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::manifest::BackupKind;
-use kbo_core::ports::data::reuse::{CatalogFile, Delivery, ReuseRequest, Scrutiny, Selection};
+use kbo_core::ports::data::reuse::{CatalogFile, CompareMode, Delivery, ReuseRequest, Selection};
 use kbo_core::ports::node::{ArchiveReport, CleanRequest};
-use kbo_core::ports::query::{Answer, Inquiry};
 use kbo_core::ports::store::{ArchiveWriter, BackupStore};
 use kbo_core::ports::stream::{Query, Response};
+use kbo_node::data::writer::chunks;
+use kbo_node::data::writer::chunks::Receiver;
+use kbo_node::data::{reuse, snapshot, swap};
 use kbo_repository::Store;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -180,8 +179,8 @@ impl Broker {
         let staging = stage(&broker.store, &last.id, archive, |number| broker.log_dir(number));
         let dirs = broker.runtime.block_on(staging).unwrap();
         let run: RunId = last.id.as_str().parse().unwrap();
-        kbo_archive::swap::swap(&run, &dirs).unwrap();
-        kbo_archive::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
+        kbo_node::data::swap::swap(&run, &dirs).unwrap();
+        kbo_node::data::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
         broker
     }
 
@@ -194,10 +193,10 @@ impl Broker {
         self.runtime.block_on(async {
             let writer = self.store.begin(&id(self.now + 1), BackupKind::Data).await.unwrap();
             let mut archive = writer.create(&self.archive()).await.unwrap();
-            let answer = archive.inquire(Inquiry::Previous(vec![path.to_owned()])).await;
+            let answer = archive.ask(Query::Previous(vec![path.to_owned()])).await;
             drop(archive);
             writer.abandon().await.unwrap();
-            let Answer::Previous(files) = answer.unwrap() else {
+            let Response::Previous(files) = answer.unwrap() else {
                 panic!("the repository keeps no notes");
             };
             serde_json::from_str(&files[0].as_ref().unwrap().note).unwrap()
@@ -237,7 +236,7 @@ impl Broker {
     }
 
     /// Restores the backup of that time, with all that can be linked unless `scrutiny` is `None`. Returns the bytes linked.
-    pub(super) fn restore(&self, time: i64, scrutiny: Option<Scrutiny>, is_undone: bool) -> u64 {
+    pub(super) fn restore(&self, time: i64, scrutiny: Option<CompareMode>, is_undone: bool) -> u64 {
         let (run, dirs): (RunId, _) = (id(self.now).as_str().parse().unwrap(), self.dirs());
         let manifest = self.runtime.block_on(self.store.manifest(&id(time))).unwrap();
         let backup = (manifest.id, manifest.archives[0].clone());
@@ -262,7 +261,7 @@ impl Broker {
         if is_undone {
             swap::swap_back(&run, &dirs).unwrap();
         }
-        kbo_archive::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
+        kbo_node::data::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
         report.linked.values().sum()
     }
 
@@ -287,7 +286,7 @@ impl Broker {
         let text = fs::read_to_string(index).unwrap();
         fs::write(index, Vec::from_iter(text.lines().map(changed)).join("\n")).unwrap();
         let report = send(self, &run, &dirs);
-        kbo_archive::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
+        kbo_node::data::clean::remove(&dirs, &CleanRequest::Run(run)).unwrap();
         report
     }
 
@@ -302,10 +301,10 @@ impl Broker {
             notes: vec![],
         };
         if is_full {
-            way.inquire(Inquiry::WithholdNotes).unwrap();
+            way.ask(Query::WithholdNotes).unwrap();
         }
         let key = way.archive.cut().unwrap();
-        let report = chunked::write(run, dirs, key, 2, &mut way, &|_| {}, &|| false).unwrap();
+        let report = chunks::write(run, dirs, key, 2, &mut way, &|_| {}, &|| false).unwrap();
         assert_eq!(runtime.block_on(way.archive.finish()).unwrap().sha256, report.sha256);
         self.notes = way.notes;
         let mut manifest = kbo_testing::manifest(&id, BackupKind::Data, "dev");
@@ -346,20 +345,14 @@ impl Write for Way<'_> {
 }
 
 impl Receiver for Way<'_> {
-    fn ask(&mut self, query: Query) -> io::Result<Response> {
-        self.runtime.block_on(self.archive.ask(query)).map_err(io::Error::other)
-    }
-
-    fn inquire(&mut self, mut inquiry: Inquiry) -> io::Result<Answer> {
-        if let Inquiry::Keep(notes) = &mut inquiry {
+    fn ask(&mut self, mut query: Query) -> io::Result<Response> {
+        if let Query::Keep(notes) = &mut query {
             (self.version)(notes);
             self.notes.extend_from_slice(notes);
             if notes.is_empty() {
-                return Ok(Answer::Nothing);
+                return Ok(Response::Nothing);
             }
         }
-        self.runtime
-            .block_on(self.archive.inquire(inquiry))
-            .map_err(io::Error::other)
+        self.runtime.block_on(self.archive.ask(query)).map_err(io::Error::other)
     }
 }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fs;
 use std::path::PathBuf;
 
-use kbo_core::ports::data::reuse::Scrutiny;
+use kbo_core::ports::data::reuse::CompareMode;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -27,7 +27,7 @@ enum Event {
     Restore(Index, Index),
     /// kbo restores one of the backups, and perhaps undoes that. Otherwise the same batches are written again, with the same offsets and
     /// epochs, and only the first differs.
-    Reset(Index, Option<Scrutiny>, bool),
+    Reset(Index, Option<CompareMode>, bool),
     /// The replica goes and comes back, in one segment.
     Reassign,
 }
@@ -51,7 +51,7 @@ fn event() -> impl Strategy<Value = Event> {
         3 => any::<(Index, Index)>().prop_map(|(segment, at)| Event::Compact(segment, at)),
         3 => any::<(Index, Index, bool)>().prop_map(|(segment, at, refills)| Event::Truncate(segment, at, refills)),
         2 => any::<(Index, Index)>().prop_map(|(segment, at)| Event::Restore(segment, at)),
-        8 => (any::<Index>(), prop::sample::select(&[None, Some(Scrutiny::Hash), Some(Scrutiny::TrustVerified)][..]), 0..4)
+        8 => (any::<Index>(), prop::sample::select(&[None, Some(CompareMode::Hash), Some(CompareMode::TrustVerified)][..]), 0..4)
             .prop_map(|(backup, scrutiny, fate)| Event::Reset(backup, scrutiny, fate == 0)),
         1 => Just(Event::Reassign),
     ]

@@ -9,6 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use kbo_core::agent::Operation;
+use kbo_core::backups::retention::Policies;
+use kbo_core::ids::{BackupId, NodeName};
+use kbo_core::ports::clock::Clock;
+use kbo_core::ports::node::LinkProbe;
+use kbo_core::run::cancel::Cancel;
 
 use super::centre::Screen;
 use super::executor::{Group, Tasks};
@@ -16,12 +22,6 @@ use super::line::{SILENCE, Wire};
 use super::scenario::{Fault, FaultKind, When, Who};
 use super::shelf::{Board, Seat};
 use crate::{FakeClock, FakeCluster, FakeHost, MemoryStore};
-use kbo_core::agent::Operation;
-use kbo_core::cancel::Cancel;
-use kbo_core::ids::{BackupId, NodeName};
-use kbo_core::ports::clock::Clock;
-use kbo_core::ports::node::LinkProbe;
-use kbo_core::retention::Policies;
 
 /// The group of tasks without an owner.
 const NATURE: Group = 0;

@@ -1,15 +1,15 @@
 //! The message that opens a connection: the node to serve, and the client's existing claims on it.
 
-use kbo_archive::DirSpec;
 use kbo_core::agent::Standing;
 use kbo_core::config::Mechanism;
 use kbo_core::ids::NodeName;
-use kbo_core::inventory::{Companion, Dataset, Role, Runner};
+use kbo_core::inventory::{Companion, Dataset, DirSpec, Role, Runner};
 use kbo_core::secret::Secret;
+use kbo_kafka::client::sasl::Sasl;
+use kbo_kafka::client::tls::KafkaAccess;
 use serde::{Deserialize, Serialize};
 
-use crate::kafka::{KafkaAccess, Sasl};
-use crate::node::NodeSpec;
+use crate::agent::spec::NodeSpec;
 
 /// The node to serve. Contains secrets in plain text, because [`NodeSpec`] would serialise them in redacted form. Must
 /// never be logged.

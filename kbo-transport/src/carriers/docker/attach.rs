@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio_util::io::StreamReader;
 
 use crate::carriers::AgentPipe;
-use crate::carriers::complaints::Complaints;
+use crate::carriers::stderr_tail::StderrTail;
 
 /// Capacity of the reader's queue in entries. The engine sends up to 32 KiB per entry.
 const QUEUE: usize = 16;
@@ -28,7 +28,7 @@ const LINGER: Duration = Duration::from_secs(2);
 /// nobody reads the output. `container` is given if its exit status is that of the process.
 pub(super) fn pipe(attached: AttachContainerResults, container: Option<(Docker, String)>) -> AgentPipe {
     let (sender, mut queue) = mpsc::channel(QUEUE);
-    let (AttachContainerResults { output, input }, complaints) = (attached, Complaints::default());
+    let (AttachContainerResults { output, input }, complaints) = (attached, StderrTail::default());
     let task = tokio::spawn(separate(output, sender, complaints.clone(), container));
     let reader = StreamReader::new(poll_fn(move |cx| queue.poll_recv(cx)));
     let writer = Writer { input, open: true };
@@ -38,7 +38,7 @@ pub(super) fn pipe(attached: AttachContainerResults, container: Option<(Docker, 
 async fn separate(
     mut output: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
     sender: mpsc::Sender<io::Result<Bytes>>,
-    complaints: Complaints,
+    complaints: StderrTail,
     container: Option<(Docker, String)>,
 ) {
     let options = WaitContainerOptions {

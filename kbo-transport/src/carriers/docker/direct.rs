@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
-use kbo_archive::system::{boot_id, linux};
+use kbo_disk::system::{boot_id, linux};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::unix::pipe;
@@ -68,7 +68,7 @@ impl Address {
 }
 
 /// The agent's input and output, if kbo has offered pipes and they are within reach.
-pub(crate) fn accept() -> Option<(File, File)> {
+pub fn accept() -> Option<(File, File)> {
     serde_json::from_str::<Address>(&std::env::var(VARIABLE).ok()?)
         .ok()?
         .open()
@@ -190,14 +190,14 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::carriers::complaints::Complaints;
+    use crate::carriers::stderr_tail::StderrTail;
 
     #[tokio::test]
     async fn kbo_answers_through_the_pipes_and_each_side_sees_the_end_of_the_other() {
         let offer = Offer::new().unwrap();
         let (mut input, mut output) = offer.address.open().unwrap();
         let (attached, engine) = tokio::io::duplex(1);
-        let mut pipe = offer.beside(AgentPipe::new(attached, tokio::io::sink(), &Complaints::default(), ()));
+        let mut pipe = offer.beside(AgentPipe::new(attached, tokio::io::sink(), &StderrTail::default(), ()));
         output.write_all(b"hello").unwrap();
         assert_eq!(pipe.reader.read_u8().await.unwrap(), b'h');
         pipe.writer.write_all(b"open").await.unwrap();

@@ -7,7 +7,7 @@ use bollard::{API_DEFAULT_VERSION, Docker};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use super::DockerSettings;
-use crate::engine_api::{chain, io_kind, sockets};
+use crate::engine_api::{cause_of, chain, io_kind, sockets};
 
 /// Connects to the engine and negotiates the API version.
 pub(crate) async fn connect(settings: &DockerSettings) -> Result<Docker, NodeError> {
@@ -56,7 +56,8 @@ pub(crate) fn explain(host: &str, doing: &str, error: &Error) -> NodeError {
             let found = fail(
                 NodeErrorKind::Engine,
                 &format!("{} (status {status_code})", message.trim()),
-            );
+            )
+            .caused_by(cause_of(message));
             match server_hint(message) {
                 Some(hint) => found.hint(hint),
                 None => found,

@@ -12,10 +12,10 @@ use bollard::query_parameters::{CreateImageOptions, InspectImageOptions};
 use futures_util::TryStreamExt;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
+use super::inside::{CGROUPS_IN_HELPER, LEASES, SOCKET_IN_HELPER};
 use super::mounts::{Layout, target};
 use super::{DockerSettings, HELPER_LABEL, NODE_LABEL};
 use crate::engine_api::containers;
-use crate::node::{CGROUPS_IN_HELPER, LEASES, SOCKET_IN_HELPER};
 
 /// Name of the program in the helper's root directory, which exists in every image.
 pub(super) const PROGRAM: &str = "kbo-agent";

@@ -8,15 +8,16 @@
 //! The helper exits when its input ends. The engine then removes it.
 
 mod attach;
-pub(crate) mod direct;
+pub mod direct;
 pub(crate) mod engine;
 mod helper;
+pub mod inside;
 mod local_program;
-mod mounts;
+pub mod mounts;
 mod planned;
 mod program;
 mod throwaway;
-pub(crate) mod way;
+mod way;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,25 +26,25 @@ use async_trait::async_trait;
 use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, MountPoint, NetworkConnectRequest, SystemVersion};
 use bollard::query_parameters::{AttachContainerOptions, StartContainerOptions, UploadToContainerOptions};
+pub use containers::HELPER_LABEL;
+use direct::Offer;
+use inside::SOCKET_IN_HELPER;
 use kbo_core::container::Body;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
+use local_program::LocalProgram;
+use mounts::{Layout, needs_shelter};
+pub use throwaway::Throwaway;
 use tokio::sync::Semaphore;
+use way::Ways;
 
 use super::lifetime::Helpers;
 pub use super::lifetime::helpers_gone;
 use crate::carriers::binary::AgentBinary;
 use crate::carriers::{AgentPipe, Carrier};
 use crate::engine_api::{containers, layer, sockets};
-use crate::node::{SOCKET_IN_HELPER, needs_shelter};
-pub use containers::HELPER_LABEL;
-use direct::Offer;
-use local_program::LocalProgram;
-use mounts::Layout;
-pub(crate) use throwaway::Throwaway;
-use way::Ways;
 
 /// Whether this process runs in a helper container.
-pub(crate) fn is_in_helper() -> bool {
+pub fn is_in_helper() -> bool {
     // Not by /proc/self/exe, whose name changes if an upgrade replaces a mounted program.
     std::env::args_os()
         .next()
@@ -102,7 +103,7 @@ impl DockerSettings {
             dirs,
             extra_dirs: Vec::new(),
             socket_on_engine: None,
-            agent_binary: kbo_archive::system::running_program().into(),
+            agent_binary: kbo_disk::system::running_program().into(),
             agent_args: vec!["agent".into()],
             helper_image: None,
             planned: None,

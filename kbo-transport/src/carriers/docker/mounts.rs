@@ -2,6 +2,7 @@
 
 use bollard::models::MountPoint;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_kafka::settings::launch::is_of_vendor;
 
 use crate::engine_api::mounted::may_hold_state;
 
@@ -186,6 +187,11 @@ fn split(path: &str) -> Option<(String, String)> {
 
 fn depth(path: &str) -> usize {
     path.split('/').filter(|part| !part.is_empty()).count()
+}
+
+/// Whether a container could remove a folder of root's, or runs more than its vendor's scripts.
+pub fn needs_shelter(user: &str, command: &[String], mounts: &[String]) -> bool {
+    matches!(user.split(':').next(), Some("" | "0" | "root")) || !is_of_vendor(command, mounts)
 }
 
 #[cfg(test)]

@@ -20,30 +20,30 @@ use crate::engine_api::containers;
 const REMOVAL: Duration = Duration::from_secs(120);
 
 /// An engine.
-pub(crate) struct Throwaway {
+pub struct Throwaway {
     carrier: DockerCarrier,
-    pub(crate) docker: Docker,
+    pub docker: Docker,
 }
 
 impl Throwaway {
-    pub(crate) async fn connect(host: &str) -> Result<Self, NodeError> {
+    pub async fn connect(host: &str) -> Result<Self, NodeError> {
         let carrier = DockerCarrier::new(DockerSettings::new(host, "", vec![]));
         let docker = engine::connect(&carrier.settings).await?;
         Ok(Self { carrier, docker })
     }
 
     /// Removes containers with this label that a kbo which was killed has created but not started.
-    pub(crate) async fn sweep(&self, label: &str) {
+    pub async fn sweep(&self, label: &str) {
         self.carrier.sweep_labelled(&self.docker, vec![label.to_owned()]).await;
     }
 
     /// Pulls an image, unless the engine has it.
-    pub(crate) async fn pull(&self, image: &str) -> Result<(), NodeError> {
+    pub async fn pull(&self, image: &str) -> Result<(), NodeError> {
         planned::pull(&self.docker, &self.carrier.settings.host, image).await
     }
 
     /// Creates a container from the body of a request, and starts it.
-    pub(crate) async fn run(&self, name: &str, body: Value) -> Result<(), NodeError> {
+    pub async fn run(&self, name: &str, body: Value) -> Result<(), NodeError> {
         self.create(name, body).await?;
         self.start(name).await
     }
@@ -56,7 +56,7 @@ impl Throwaway {
     }
 
     /// Like [`Self::run`], with a copy of `program` as its process, which gets one argument. Its standard input ends with the pipe.
-    pub(crate) async fn run_program(
+    pub async fn run_program(
         &self,
         name: &str,
         mut body: Value,
@@ -83,7 +83,7 @@ impl Throwaway {
     }
 
     /// The same for a process that outlives this one, and starts programs of the image.
-    pub(crate) async fn run_detached(
+    pub async fn run_detached(
         &self,
         name: &str,
         mut body: Value,
@@ -112,7 +112,7 @@ impl Throwaway {
     }
 
     /// Runs the program of such a container once more in it, with other arguments. Its standard input ends with the pipe.
-    pub(crate) async fn run_beside(
+    pub async fn run_beside(
         &self,
         container: &ContainerInspectResponse,
         arguments: &[&str],
@@ -149,7 +149,7 @@ impl Throwaway {
     }
 
     /// `None` if there is no such container.
-    pub(crate) async fn inspect(&self, name: &str) -> Result<Option<ContainerInspectResponse>, NodeError> {
+    pub async fn inspect(&self, name: &str) -> Result<Option<ContainerInspectResponse>, NodeError> {
         match containers::inspect(&self.docker, name).await {
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
             found => found
@@ -158,12 +158,12 @@ impl Throwaway {
         }
     }
 
-    pub(crate) fn error(&self, doing: &str, error: &Error) -> NodeError {
+    pub fn error(&self, doing: &str, error: &Error) -> NodeError {
         self.carrier.error(doing, error)
     }
 
     /// Removes a container with its anonymous volumes. Returns whether it is gone. The engine may be removing it by itself.
-    pub(crate) async fn remove(&self, name: &str) -> bool {
+    pub async fn remove(&self, name: &str) -> bool {
         self.carrier.remove(&self.docker, name).await;
         let begun = Instant::now();
         loop {
@@ -175,7 +175,7 @@ impl Throwaway {
     }
 
     /// Returns the id of the new container.
-    pub(crate) async fn create(&self, name: &str, body: Value) -> Result<String, NodeError> {
+    pub async fn create(&self, name: &str, body: Value) -> Result<String, NodeError> {
         let body = serde_json::from_value(body);
         let body =
             body.map_err(|error| NodeError::new(NodeErrorKind::Engine, format!("{name} cannot be defined: {error}")))?;

@@ -3,29 +3,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
+use kbo_core::ports::node::NodeError;
 
-use crate::node::{Engine, EngineSocket, SOCKET_IN_HELPER};
-
-/// The helper's variable that holds its own name.
-const VARIABLE: &str = "KBO_AGENT_HELPER";
+use super::inside::NAME_VARIABLE;
 
 /// An entry for the environment of the helper of this name.
 pub(super) fn variable(helper: &str) -> String {
-    format!("{VARIABLE}={helper}")
-}
-
-/// In a helper: fails unless the socket leads to an engine that has this helper.
-pub(crate) async fn test() -> Result<(), NodeError> {
-    let Ok(helper) = std::env::var(VARIABLE) else {
-        return Ok(());
-    };
-    let why = match EngineSocket::new(SOCKET_IN_HELPER).raw(&helper).await {
-        Ok(Some(_)) => return Ok(()),
-        Ok(None) => "another engine listens there".to_owned(),
-        Err(error) => error.message,
-    };
-    Err(NodeError::new(NodeErrorKind::Engine, why).caused_by(Cause::NoWayToEngine))
+    format!("{NAME_VARIABLE}={helper}")
 }
 
 /// Paths that the socket may have on the engine's machine, in the order in which they are tried.

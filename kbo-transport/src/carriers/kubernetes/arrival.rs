@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::job::CONTAINER;
-use crate::kubernetes::{Kubectl, PodObject, items, text};
+use crate::kubernetes::{Kubectl, PodObject, cause_of, items, text};
 
 /// The machine has the image and the volumes already, unless Kafka's pod has just moved.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -21,7 +21,7 @@ pub(super) async fn of(kubectl: &Kubectl, job: &Value, claims: &[&str]) -> Resul
     loop {
         // One that exists may be about to delete itself, so each round tries again.
         match kubectl.create(job, "name").await {
-            Err(error) if !error.message.contains("AlreadyExists") => return Err(error),
+            Err(error) if error.cause != Some(Cause::AlreadyExists) => return Err(error),
             _ => {}
         }
         let (round, mut pod) = (Instant::now(), None);
@@ -44,7 +44,9 @@ pub(super) async fn of(kubectl: &Kubectl, job: &Value, claims: &[&str]) -> Resul
                 for_resources(&why).map_or_else(|| format!("see `kubectl {options} get events`"), str::to_owned)
             };
             return Err(
-                NodeError::new(NodeErrorKind::State, format!("the agent's pod does not start: {why}")).hint(hint),
+                NodeError::new(NodeErrorKind::State, format!("the agent's pod does not start: {why}"))
+                    .caused_by(cause_of(&why))
+                    .hint(hint),
             );
         }
     }

@@ -5,14 +5,14 @@
 
 use std::path::{Path, PathBuf};
 
-use kbo_archive::work::WITHIN_LOG_DIR;
 use kbo_core::config::Namespace;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::text::quoted;
+use kbo_kafka::files::rules::WITHIN_LOG_DIR;
 use serde_json::{Value, json};
 
 use crate::carriers::binary::HashedBinary;
-use crate::kubernetes::{CACHED_PROGRAM, Charter, HOME, ID_PREFIX, PodObject, Sign, items, text};
+use crate::kubernetes::{CACHED_PROGRAM, HOME, ID_PREFIX, JobSpec, PodObject, Sign, items, text};
 use crate::linked::{LIBRARY_PATH, LOADER};
 
 pub(super) const CONTAINER: &str = "agent";
@@ -110,7 +110,7 @@ fn picked(object: &Value, fields: &[&str]) -> Value {
 }
 
 /// The mounts of Kafka's container that have the node's directories. The first one has the first log dir.
-pub(super) fn mounts<'a>(pod: &'a PodObject, charter: &Charter) -> Result<Vec<&'a Value>, NodeError> {
+pub(super) fn mounts<'a>(pod: &'a PodObject, charter: &JobSpec) -> Result<Vec<&'a Value>, NodeError> {
     let mut mounts = vec![];
     for dir in charter.node.data.iter().chain(&charter.node.all_dirs()) {
         let mount = pod.claimed(pod.container(&charter.container), dir).ok_or_else(|| {
@@ -181,8 +181,8 @@ fn resources(pod: &PodObject, kafka: &Value, namespace: &Namespace) -> Value {
 }
 
 /// `env` and `envFrom`. Through them the agent sees the cluster id that the `next` pod will get, without a right to read Secrets.
-fn variables(next: &PodObject, charter: &Charter) -> (Vec<Value>, Vec<Value>) {
-    let mut env = vec![json!({ "name": Charter::VARIABLE, "value": literal(&json!(charter).to_string()) })];
+fn variables(next: &PodObject, charter: &JobSpec) -> (Vec<Value>, Vec<Value>) {
+    let mut env = vec![json!({ "name": JobSpec::VARIABLE, "value": literal(&json!(charter).to_string()) })];
     let mut env_from = vec![];
     let optional = |mut references: Value| {
         let all = references.as_object_mut().filter(|all| !all.is_empty())?;
@@ -205,7 +205,7 @@ fn variables(next: &PodObject, charter: &Charter) -> (Vec<Value>, Vec<Value>) {
 pub(super) fn manifest(
     pod: &PodObject,
     next: &PodObject,
-    charter: &Charter,
+    charter: &JobSpec,
     namespace: &Namespace,
     program: &HashedBinary,
 ) -> Result<Value, NodeError> {

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kbo_core::inventory::Node;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::binary::HashedBinary;
-use super::complaints::printable;
 use super::lifetime::{GOES, Helpers, Presence};
 use super::process::keep_last;
+use super::stderr_tail::printable;
 use super::{AgentPipe, Carrier, unique_tag};
-use crate::kubernetes::{Charter, Kubectl, PodObject, Sign, StatefulSet, release_command, text};
+use crate::kubernetes::{JobSpec, Kubectl, PodObject, Sign, StatefulSet, release_command, text};
 
 /// Time for a running pod to check its program, and for the program to travel.
 const CHECKS: Duration = Duration::from_secs(60);
@@ -89,7 +89,7 @@ impl PodCarrier {
             kubectl,
             node,
             container,
-            program: program.unwrap_or_else(|| kbo_archive::system::running_program().into()),
+            program: program.unwrap_or_else(|| kbo_disk::system::running_program().into()),
             chosen: Mutex::default(),
             job: Mutex::default(),
             jobs: Helpers::default(),
@@ -120,7 +120,7 @@ impl PodCarrier {
         })
     }
 
-    /// See [`Charter::drawn_level`].
+    /// See [`JobSpec::drawn_level`].
     async fn drawn_level(&self, pod: &PodObject, container: &str) -> Result<Option<String>, NodeError> {
         let has_level = |spec: &serde_json::Value| spec["securityContext"]["seLinuxOptions"]["level"].is_string();
         if !pod.runs(container) || pod.is_deleted() || has_level(&pod.0["spec"]) || has_level(pod.container(container))
@@ -142,7 +142,7 @@ impl PodCarrier {
         }
     }
 
-    async fn charter(&self, job: &Job, pod: &PodObject) -> Result<Charter, NodeError> {
+    async fn charter(&self, job: &Job, pod: &PodObject) -> Result<JobSpec, NodeError> {
         let mut meant = Vec::from_iter(
             pod.containers()
                 .filter(|one| self.container.as_ref().is_none_or(|name| one["name"] == *name)),
@@ -157,7 +157,7 @@ impl PodCarrier {
             return Err(NodeError::new(NodeErrorKind::State, text)
                 .hint(format!("set `container` of this node to one of: {all}")));
         };
-        Ok(Charter {
+        Ok(JobSpec {
             job: job.name.clone(),
             namespace: self.kubectl.namespace.name.clone(),
             service_account: self.kubectl.namespace.service_account.clone(),
@@ -188,7 +188,7 @@ impl PodCarrier {
                 return error;
             }
             let (name, options) = (pod.name(), self.kubectl.options());
-            if error.message.contains("being terminated") {
+            if error.cause == Some(Cause::NamespaceTerminating) {
                 let text =
                     format!("kbo's finalizer holds the pod {name}, and with it the namespace, which is being deleted");
                 return NodeError::new(NodeErrorKind::State, text)

@@ -11,7 +11,7 @@ use ssh2::{MethodType, Session};
 use super::SshSettings;
 use super::fields::Fields;
 use super::socket::Socket;
-use crate::carriers::complaints::printable;
+use crate::carriers::stderr_tail::printable;
 
 /// Upper limit for the greeting and for the first packet, in bytes.
 const LONGEST: usize = 64 * 1024;

@@ -95,7 +95,7 @@ impl Certificate {
     /// epoch.
     pub(super) fn flaw_for_host(&self, host: &str, now: i64) -> Option<String> {
         let host = host.to_ascii_lowercase();
-        let covers = |principal: &String| kbo_core::ssh_config::matches(principal, &host);
+        let covers = |principal: &String| kbo_core::config::ssh_config::matches(principal, &host);
         if self.purpose != FOR_HOSTS {
             Some("it is a user certificate".to_owned())
         } else if let Some(flaw) = self.flaw_of_time(now) {
@@ -209,7 +209,7 @@ pub(super) struct UserCertificate {
 impl UserCertificate {
     /// Reads a certificate; `None` if there is no such file or it contains none.
     pub(super) fn read(path: &Path) -> Option<Self> {
-        let text = kbo_archive::regular::read_to_string(path, 1 << 16).ok()?;
+        let text = kbo_disk::regular::read_to_string(path, 1 << 16).ok()?;
         let line = text.lines().next()?.trim().to_owned();
         let blob = base64::decode_block(line.split_whitespace().nth(1)?).ok()?;
         let certificate = Certificate::read(&blob)?;

@@ -8,7 +8,7 @@ use ssh2::{Channel, ExtendedData, Session};
 
 use super::SshSettings;
 use super::quote::quote;
-use crate::carriers::complaints::printable;
+use crate::carriers::stderr_tail::printable;
 
 /// How long a command may produce no output.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ pub(super) enum Errors {
 }
 
 /// A login of either client, which runs one command after the other.
-pub(super) trait Shell {
+pub(crate) trait Shell {
     /// Returns the exit status of a command, if it has one.
     fn exchange(
         &self,

@@ -156,8 +156,8 @@ fn dial(settings: &SshSettings) -> Result<TcpStream, NodeError> {
 }
 
 pub(super) fn read_known_hosts(path: &Path) -> Result<KnownHosts, NodeError> {
-    match kbo_archive::regular::read(path, 64 << 20) {
-        Ok(bytes) => Ok(KnownHosts::parse(&kbo_archive::regular::plain(
+    match kbo_disk::regular::read(path, 64 << 20) {
+        Ok(bytes) => Ok(KnownHosts::parse(&kbo_disk::regular::plain(
             String::from_utf8_lossy(&bytes).into(),
         ))),
         // A missing file is the same as an empty one: no host is known.

@@ -12,7 +12,7 @@ use super::SshSettings;
 use super::command::{self, Ended, Errors, Input, Shell};
 use super::quote::{quote, sh};
 use crate::carriers::binary::{HashedBinary, machines};
-use crate::carriers::complaints::printable;
+use crate::carriers::stderr_tail::printable;
 use crate::linked::{LIBRARY_PATH, LOADER};
 
 /// The words that start `file`, which is installed as `path` or is about to be. Both are quoted for a shell. The loader and the libraries

@@ -5,10 +5,9 @@
 //! does not affect other nodes. `turns` limits concurrent logins, so that MaxStartups is not exceeded. MaxSessions does
 //! not apply to channels of this kind.
 
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::thread;
+use std::{io, thread};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use tokio::io::{BufReader, copy_buf, split};
@@ -20,7 +19,7 @@ use super::pump::Pump;
 use super::socket::Socket;
 use super::stream::{Reader, WRITE_CHUNK, Writer};
 use super::{Opened, SshSettings};
-use crate::carriers::complaints::Complaints;
+use crate::carriers::stderr_tail::StderrTail;
 
 /// A jump host after login.
 pub(super) struct JumpHost<'a> {
@@ -53,7 +52,7 @@ impl<'a> JumpHost<'a> {
         let (link, wake) = Link::new().map_err(failed)?;
         let guard = Guard::new(Arc::clone(&link));
         let opened = Opened { connection, channel };
-        let (pump, (reader, writer)) = Pump::new(opened, settings, Arc::clone(&link), wake, Complaints::default());
+        let (pump, (reader, writer)) = Pump::new(opened, settings, Arc::clone(&link), wake, StderrTail::default());
         let name = || thread::Builder::new().name(format!("jump-{}", settings.host));
         name().spawn(move || pump.run()).map_err(failed)?;
         name()

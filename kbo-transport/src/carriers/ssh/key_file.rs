@@ -24,7 +24,7 @@ impl KeyFile {
         let shown = path.display();
         let refused = |text: String| NodeError::new(NodeErrorKind::Refused, text);
         let mut text = String::new();
-        let read = kbo_archive::regular::open(path).and_then(|file| {
+        let read = kbo_disk::regular::open(path).and_then(|file| {
             let meta = file.metadata()?;
             file.take(LONGEST).read_to_string(&mut text)?;
             Ok(meta)
@@ -45,7 +45,7 @@ impl KeyFile {
             ))
             .hint(format!("chmod 600 {}", super::quote::quote(&path.to_string_lossy()))));
         }
-        let text = kbo_archive::regular::plain(text);
+        let text = kbo_disk::regular::plain(text);
         if !text.contains("-----BEGIN ") {
             let (what, hint) = if text.starts_with("ssh-") || text.starts_with("ecdsa-") {
                 ("is a public key", "use the file without .pub")
@@ -91,7 +91,7 @@ pub fn key_is_encrypted(path: &Path) -> bool {
 pub fn read_passphrase(path: &Path) -> Result<Secret, NodeError> {
     let refused = |text: String| NodeError::new(NodeErrorKind::Refused, text);
     let shown = path.display();
-    let text = kbo_archive::regular::read_given(path, LONGEST)
+    let text = kbo_disk::regular::read_given(path, LONGEST)
         .map_err(|error| refused(format!("the passphrase file {shown} cannot be read: {error}")))?;
     let meta = fs::metadata(path).map_err(|error| refused(format!("the passphrase file {shown}: {error}")))?;
     if meta.uid() == rustix::process::getuid().as_raw() && meta.mode() & 0o077 != 0 {

@@ -3,7 +3,7 @@
 //! libssh2 has its own, but it supports neither patterns nor markers. It would treat a `@revoked` key as trusted.
 
 use jiff::Timestamp;
-use kbo_core::ssh_config::in_list;
+use kbo_core::config::ssh_config::in_list;
 use openssl::base64;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;

@@ -279,6 +279,7 @@ impl Login<'_> {
             self.tried.join(", ")
         );
         let error = refused(text)
+            .caused_by(Cause::LoginRefused)
             .hint("set the right key as the only one: key = \"~/.ssh/id_ed25519\" under [ssh] or for the node");
         Err(NoLogin::NotAccepted(error))
     }
@@ -316,7 +317,11 @@ impl Login<'_> {
             ),
         };
         NoLogin::NotAccepted(NodeError {
-            cause: self.problems.iter().find_map(|problem| problem.cause),
+            cause: self
+                .problems
+                .iter()
+                .find_map(|problem| problem.cause)
+                .or(Some(Cause::LoginRefused)),
             ..refused(text).hint(hint)
         })
     }

@@ -48,19 +48,19 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+pub use agent_keys::agent_has;
 use async_trait::async_trait;
 use kbo_core::config::OpenSsh;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
-use tokio::sync::oneshot;
-
-use crate::carriers::binary::HashedBinary;
-use crate::carriers::complaints::Complaints;
-use crate::carriers::{AgentPipe, Carrier};
-pub use agent_keys::agent_has;
 pub use key_file::{key_is_encrypted, read_passphrase};
 use link::{Guard, Link, Sleeper};
 use pump::Pump;
+use tokio::sync::oneshot;
+
+use super::stderr_tail::StderrTail;
+use crate::carriers::binary::HashedBinary;
+use crate::carriers::{AgentPipe, Carrier};
 
 /// A private key for the login.
 #[derive(Debug, Clone)]
@@ -150,7 +150,7 @@ impl SshSettings {
             become_root: false,
             agent_dirs: Vec::new(),
             // Not the path by which it was started, since that file may have been replaced.
-            agent_binary: kbo_archive::system::running_program().into(),
+            agent_binary: kbo_disk::system::running_program().into(),
             agent_args: vec!["agent".into()],
             probe_args: vec!["--version".into()],
             connect_timeout: Duration::from_secs(10),
@@ -221,7 +221,7 @@ impl Carrier for SshCarrier {
         let (link, wake) = Link::new().map_err(failed)?;
         // From here on, dropping the future ends the thread.
         let guard = Guard::new(Arc::clone(&link));
-        let complaints = Complaints::default();
+        let complaints = StderrTail::default();
         let (ready, is_ready) = oneshot::channel();
         let job = Job {
             settings: Arc::clone(&self.settings),
@@ -265,7 +265,7 @@ struct Opened {
 struct Job {
     settings: Arc<SshSettings>,
     link: Arc<Link>,
-    complaints: Complaints,
+    complaints: StderrTail,
 }
 
 impl Job {

@@ -80,7 +80,7 @@ pub fn make(path: &Path, comment: &str) -> Result<PublicKey, NodeError> {
 /// Fails if there is no such key, or if its public key is in neither file.
 pub fn public_half(path: &Path) -> Result<PublicKey, NodeError> {
     let key = KeyFile::read(path)?;
-    let written = kbo_archive::regular::read_to_string(&beside(path), 1 << 16).ok();
+    let written = kbo_disk::regular::read_to_string(&beside(path), 1 << 16).ok();
     let words: Vec<&str> = written
         .as_deref()
         .map(|text| text.split_whitespace().collect())
@@ -104,14 +104,14 @@ pub fn public_half(path: &Path) -> Result<PublicKey, NodeError> {
 
 /// Returns the public key in the SSH wire format. Also works if the private key is encrypted, or only in an ssh-agent.
 pub(super) fn known_half(path: &Path) -> Option<Vec<u8>> {
-    let text = kbo_archive::regular::read_to_string(path, 1 << 18).ok();
+    let text = kbo_disk::regular::read_to_string(path, 1 << 18).ok();
     let of_line = |text: &str| {
         let mut words = text.split_whitespace();
         let (kind, blob) = (words.next()?, base64::decode_block(words.next()?).ok()?);
         (kind == key_type(&blob)).then_some(blob)
     };
     let inside = text.as_deref().and_then(|text| blob_of(text).or_else(|| of_line(text)));
-    inside.or_else(|| of_line(&kbo_archive::regular::read_to_string(&beside(path), 1 << 16).ok()?))
+    inside.or_else(|| of_line(&kbo_disk::regular::read_to_string(&beside(path), 1 << 16).ok()?))
 }
 
 /// Extracts the public key from OpenSSH's private key format, which contains it unencrypted.

@@ -1,6 +1,6 @@
 //! Explains why a host that has accepted kbo's key does not run its commands.
 
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 
 use super::SshSettings;
 
@@ -47,7 +47,7 @@ impl SshSettings {
     /// The error if the host wants more than the key.
     pub(super) fn second_factor(&self, detail: &str) -> NodeError {
         let text = format!("login refused: the host accepts the key, but demands a second factor: {detail}");
-        self.error(NodeErrorKind::Refused, text).hint(format!(
+        self.error(NodeErrorKind::Refused, text).caused_by(Cause::LoginRefused).hint(format!(
             "kbo cannot give one: let the host's administrator exempt it, with `Match User {} Address ADDRESS_OF_THIS_MACHINE` and `AuthenticationMethods publickey` at the end of sshd_config",
             self.user
         ))

@@ -20,13 +20,14 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use ssh2::{BlockDirections, Channel, Session};
-use tokio::sync::mpsc::{self, error::TryRecvError, error::TrySendError};
+use tokio::sync::mpsc::error::{TryRecvError, TrySendError};
+use tokio::sync::mpsc::{self};
 
 use super::link::{Link, Sleeper};
 use super::socket::Socket;
 use super::stream::{Reader, Writer};
 use super::{Opened, SshSettings};
-use crate::carriers::complaints::Complaints;
+use crate::carriers::stderr_tail::StderrTail;
 
 /// Maximum number of bytes for one read from the channel. A small window makes it smaller, and both queues with it.
 const READ_CHUNK: usize = 256 * 1024;
@@ -69,7 +70,7 @@ pub(super) struct Pump {
     socket: Socket,
     link: Arc<Link>,
     sleeper: Sleeper,
-    complaints: Complaints,
+    complaints: StderrTail,
     peer: String,
     keepalive: Duration,
     idle: Duration,
@@ -103,7 +104,7 @@ impl Pump {
         settings: &SshSettings,
         link: Arc<Link>,
         sleeper: Sleeper,
-        complaints: Complaints,
+        complaints: StderrTail,
     ) -> (Self, (Reader, Writer)) {
         let chunk = (settings.window as usize / (2 * READ_QUEUE)).clamp(PACKET, READ_CHUNK);
         let (to_reader, from_pump) = mpsc::channel(READ_QUEUE);

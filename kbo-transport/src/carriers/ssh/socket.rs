@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kbo_archive::system::PEER_CLOSED;
+use kbo_disk::system::PEER_CLOSED;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::link::Link;

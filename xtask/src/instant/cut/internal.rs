@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_replicas_in_sync_are_those_that_the_metadata_log_named_last() {
-        let log = include_bytes!("../../../../kbo-archive/tests/metadata/kafka-4.1.1/00000000000000000000.log");
+        let log = include_bytes!("../../../../kbo-kafka/tests/metadata/kafka-4.1.1/00000000000000000000.log");
         let mut metadata = Metadata::default();
         metadata.read(log).unwrap();
         let in_sync = metadata.in_sync();

@@ -162,7 +162,11 @@ fn every_key_has_its_sentence_and_every_section_its_place_in_the_environment() {
     let schema = schemars::schema_for!(Raw);
     for (name, _) in properties(schema.as_value()) {
         let elsewhere = ["second", "defaults", "order", "map", "node", "companion"].contains(&name.as_str());
-        assert_ne!(sections().any(|section| section == name), elsewhere, "[{name}]");
+        assert_ne!(
+            SECTIONS.iter().copied().any(|section| section == name),
+            elsewhere,
+            "[{name}]"
+        );
     }
     let document = document(schema.as_value());
     assert!(!document.contains(" |  |\n"), "{document}");

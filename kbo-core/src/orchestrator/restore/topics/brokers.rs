@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::cancel::Urgency;
 use crate::ids::NodeName;
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::readiness::is_for_now;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::PlannedTopics;
 use crate::ports::topics::{Admin, Described, Extent, LiveGroup, Shape, TopicsAnswer, TopicsRequest};
+use crate::run::cancel::Urgency;
 use crate::topics::Committed;
 
 /// The brokers of a plan.

@@ -12,11 +12,11 @@ use crate::ids::{NodeName, RunId};
 use crate::orchestrator::Orchestrator;
 use crate::orchestrator::run::StepError;
 use crate::plan::Step;
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::serving::{DisplacedReplica, ServingAnswer, ServingRequest};
 use crate::ports::topics::Described;
-use crate::replaced::commands_for_partitions;
-use crate::report::chain;
+use crate::restore::replaced::commands_for_partitions;
+use crate::run::report::chain;
 use crate::text::some_of;
 
 /// The value for this replica's partition, or 0.
@@ -48,7 +48,7 @@ impl Orchestrator {
 impl TopicRestore<'_> {
     /// Links the segments of a topic that the undo deletes or replaces. What clients append to them afterwards is kept too.
     pub(super) async fn keep_topic(&self, name: &str, topic: &Described) -> Result<(), StepError> {
-        if planted::is(Mistake::UndoKeepsNoTopic) {
+        if planted::is(Planted::UndoKeepsNoTopic) {
             return Ok(());
         }
         let request = ServingRequest::Keep {
@@ -84,7 +84,7 @@ impl TopicRestore<'_> {
             let checked = of_partition(&checked, &replica);
             (replica.end > checked).then(|| format!("{} from offset {checked}", replica.name))
         };
-        if !planted::is(Mistake::LateRecordsDropped) {
+        if !planted::is(Planted::LateRecordsDropped) {
             let found = self.displaced(false).await;
             let found = found.map(|all| all.into_iter().filter_map(late).collect());
             self.tell_displaced("records that clients wrote during the restore", found);
@@ -93,7 +93,7 @@ impl TopicRestore<'_> {
 
     /// After an undo: asks for attention unless the topics have every record that was displaced.
     pub(super) async fn look_for_lacking_records(&self) {
-        if !planted::is(Mistake::DisplacedUncompared) {
+        if !planted::is(Planted::DisplacedUncompared) {
             self.tell_displaced("records that the undo has displaced", self.lacking().await);
         }
     }

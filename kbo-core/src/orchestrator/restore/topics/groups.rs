@@ -5,7 +5,7 @@ use super::brokers::Brokers;
 use crate::orchestrator::run::StepError;
 use crate::plan::{GroupKind, TopicTask, positions};
 use crate::ports::serving::ServingRequest;
-use crate::report::chain;
+use crate::run::report::chain;
 use crate::topics::Committed;
 
 impl TopicRestore<'_> {

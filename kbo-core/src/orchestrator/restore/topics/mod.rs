@@ -14,6 +14,8 @@ mod steps;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use brokers::Brokers;
+
 use super::prepare::caveats_of;
 use crate::ids::{NodeName, RunId};
 use crate::inventory::{Dataset, Node};
@@ -23,10 +25,9 @@ use crate::orchestrator::run::{Entries, Run, StepError};
 use crate::orchestrator::{Facts, Orchestrator, Prepared};
 use crate::plan::{Choice, Plan, PlannedTopics};
 use crate::preflight::{Finding, Purpose, refuses};
-use crate::report::chain;
+use crate::run::report::chain;
 use crate::text::human;
-use crate::topics::{Picture, Topic};
-use brokers::Brokers;
+use crate::topics::{ClusterContents, Topic};
 
 /// How long preflight waits for a broker's answer.
 const PREFLIGHT: Duration = Duration::from_secs(30);
@@ -37,9 +38,9 @@ pub struct TopicRestoreRequest {
     /// Manifest of the backup.
     pub manifest: Manifest,
     /// What the backup holds.
-    pub then: Picture,
+    pub then: ClusterContents,
     /// What the cluster holds.
-    pub today: Picture,
+    pub today: ClusterContents,
     /// Names of the topics.
     pub topics: Vec<String>,
     /// Whether the offsets that groups had committed in them are restored too.

@@ -3,10 +3,10 @@
 use super::TopicRestore;
 use super::brokers::Brokers;
 use super::readers::Standings;
-use crate::journal::Entry;
 use crate::orchestrator::run::StepError;
 use crate::plan::{GroupKind, PlannedTopic, PlannedTopics, offset_of, set_offset};
-use crate::report::chain;
+use crate::run::journal::Entry;
+use crate::run::report::chain;
 use crate::topics::Committed;
 
 /// In the journal: the offset is as it was known before.

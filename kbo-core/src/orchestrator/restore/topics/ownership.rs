@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::TopicRestore;
-use crate::journal::Entry;
 use crate::orchestrator::run::StepError;
 use crate::plan::{PlannedTopic, Step};
 use crate::ports::topics::{Admin, Shape};
+use crate::run::journal::Entry;
 
 /// The setting by which a run knows a topic that it has created. It has no effect while compaction is suspended.
 const SIGNATURE: &str = "delete.retention.ms";
@@ -87,7 +87,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::journal::StepOutcome;
+    use crate::run::journal::StepOutcome;
 
     #[test]
     fn a_topic_is_back_once_every_node_that_has_swapped_has_cleaned_up() {

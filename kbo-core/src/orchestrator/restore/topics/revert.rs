@@ -13,14 +13,14 @@ use super::TopicRestore;
 use super::brokers::{Brokers, ends};
 use super::ownership::{is_filled, is_untouched};
 use crate::ids::NodeName;
-use crate::machine::{Event, Phase};
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{FormerTopic, GroupKind, Overlap, Plan, Step, TopicTask};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::node::NodeErrorKind;
 use crate::ports::topics::{Admin, Described, PartitionName, Shape, TopicsRequest};
-use crate::replaced::commands_for_partitions;
-use crate::report::chain;
+use crate::restore::replaced::commands_for_partitions;
+use crate::run::machine::{Event, Phase};
+use crate::run::report::chain;
 use crate::text::some_of;
 
 /// Whether a later recovery would fail in the same way.
@@ -124,7 +124,7 @@ impl TopicRestore<'_> {
         }
         for (name, former) in in_place
             .into_iter()
-            .filter(|_| !planted::is(Mistake::RetentionStaysOff))
+            .filter(|_| !planted::is(Planted::RetentionStaysOff))
         {
             match self.brokers.configure(name, &former.shape).await {
                 Err(error) if is_final(&error) => self.leave_to_a_person(&error),

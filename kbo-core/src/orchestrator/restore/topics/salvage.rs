@@ -14,7 +14,7 @@ use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{Plan, PlannedTopic, PlannedTopics};
 use crate::ports::topics::{PartitionName, Shape, StagedPartition};
 use crate::preflight::refuses;
-use crate::replaced::Kept;
+use crate::restore::replaced::Kept;
 
 impl Orchestrator {
     /// Plans a restore of topics whose partitions come from what the nodes keep.

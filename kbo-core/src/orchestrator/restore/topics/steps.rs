@@ -3,13 +3,13 @@
 use super::TopicRestore;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
-use crate::journal::StepOutcome;
 use crate::orchestrator::run::{StepError, wrong};
 use crate::plan::{PlannedTopic, TopicTask};
-use crate::planted::{self, Mistake};
+use crate::planted::{self, Planted};
 use crate::ports::node::CleanRequest;
 use crate::ports::serving::ServingRequest;
 use crate::ports::topics::{Admin, TopicsRequest};
+use crate::run::journal::StepOutcome;
 
 /// With these settings Kafka appends to the segments that are linked already, and begins no others.
 const ONE_SEGMENT: [(&str, &str); 2] = [("segment.bytes", "2147483647"), ("segment.ms", "9223372036854775807")];
@@ -124,7 +124,7 @@ impl TopicRestore<'_> {
 
     /// Links a node's replicas of the topics to delete beside its log dirs.
     pub(crate) async fn set_aside(&self, node: &NodeName) -> Result<(), StepError> {
-        if planted::is(Mistake::NothingSetAside) {
+        if planted::is(Planted::NothingSetAside) {
             return Ok(());
         }
         let topics = self.plan.topics.iter();

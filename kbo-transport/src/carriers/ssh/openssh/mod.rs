@@ -48,7 +48,6 @@ enum Milestone {
 
 impl SshSettings {
     /// The same with the user, host and port that the system's ssh finds, if that is the client and can be used. Blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn resolved(mut self) -> Self {
         if let Some(Ok(ssh)) = self.openssh.as_ref().map(|given| Invocation::new(&self, given)) {
@@ -238,10 +237,10 @@ impl Client {
                 "`kbo ssh-setup` shows the key, asks for confirmation, and adds it. Behind a proxy: ssh -oStrictHostKeyChecking=ask {by_hand} true"
             ))
         } else if cause.contains("Permission denied (") || cause.contains("Too many authentication failures") {
-            let mut error = refused(&format!("login refused: {cause}"));
             // ssh does not say whether a passphrase was right.
-            error.cause = options::passphrases(settings).next().map(|_| Cause::WrongPassphrase);
-            error
+            let has_passphrase = options::passphrases(settings).next().is_some();
+            refused(&format!("login refused: {cause}"))
+                .caused_by(if has_passphrase { Cause::WrongPassphrase } else { Cause::LoginRefused })
                 .hint("install the key with `kbo ssh-setup`. If it has a passphrase, give the right one, as in [ssh] passphrase_file, or use an ssh-agent")
         } else {
             let text = format!("no connection: {cause}");

@@ -13,13 +13,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use kbo_archive::system::{PrivateFile, SecretPipe};
 use kbo_core::config::OpenSsh;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_disk::system::{PrivateFile, SecretPipe};
 
-use crate::carriers::complaints::printable;
 use crate::carriers::ssh::SshSettings;
 use crate::carriers::ssh::quote::quote;
+use crate::carriers::stderr_tail::printable;
 
 /// What no configuration can change.
 const RULES: &str = "\
@@ -247,7 +247,7 @@ fn included(file: &Path) -> io::Result<String> {
     const SYSTEM: &str = "/etc/ssh/";
     let text = file
         .starts_with(SYSTEM)
-        .then(|| kbo_archive::regular::read_to_string(file, 1 << 20).ok());
+        .then(|| kbo_disk::regular::read_to_string(file, 1 << 20).ok());
     let anchored = |line: &str| {
         let (keyword, paths) = line.trim().split_once([' ', '\t', '='])?;
         let paths = paths.trim_start_matches([' ', '\t', '=']);

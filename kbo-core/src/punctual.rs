@@ -1,3 +1,0 @@
-//! The released path of [`crate::ports::deadlines`].
-
-pub use crate::ports::deadlines::DeadlineNode as PunctualNode;

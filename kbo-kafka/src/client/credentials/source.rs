@@ -1,0 +1,124 @@
+//! Properties that refer to stores and passwords, with access to the files they name.
+
+use std::path::Path;
+
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use zeroize::Zeroizing;
+
+use crate::settings::properties::SecretProperties;
+use crate::settings::surroundings::{Surroundings, read};
+use crate::settings::{properties, provider};
+
+/// Size limit in bytes. Properties files have a few KiB.
+const MAX_PROPERTIES: u64 = 1024 * 1024;
+
+/// The properties of a client, or of the node's own Kafka.
+#[derive(Debug, Clone)]
+pub(super) struct Source {
+    what: String,
+    properties: SecretProperties,
+    surroundings: Surroundings,
+    /// Prefix for keys. A key with the prefix takes precedence over the same key without it.
+    prefix: Option<String>,
+}
+
+impl Source {
+    pub(super) fn new(what: String, properties: SecretProperties, surroundings: Surroundings) -> Self {
+        Self {
+            what,
+            properties,
+            surroundings,
+            prefix: None,
+        }
+    }
+
+    pub(super) fn with_prefix(mut self, prefix: String) -> Self {
+        self.prefix = Some(prefix);
+        self
+    }
+
+    /// Reads a properties file; `None` if it does not exist.
+    pub(super) fn read(path: &Path, surroundings: &Surroundings) -> Result<Option<Self>, NodeError> {
+        let Some(bytes) = read(path, MAX_PROPERTIES)? else {
+            return Ok(None);
+        };
+        let properties = properties::parse_bytes(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
+        Ok(Some(Self::new(
+            path.display().to_string(),
+            properties,
+            surroundings.clone(),
+        )))
+    }
+
+    /// Name of the source, for error messages.
+    pub(super) fn what(&self) -> &str {
+        &self.what
+    }
+
+    /// Those that have a value.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        let set = self.properties.entries().filter(|(_, value)| !value.trim().is_empty());
+        set.map(|(key, _)| key)
+    }
+
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.raw(key).is_some()
+    }
+
+    fn raw(&self, key: &str) -> Option<&str> {
+        let prefixed = self
+            .prefix
+            .as_ref()
+            .and_then(|prefix| self.properties.get(&format!("{prefix}{key}")));
+        prefixed.or_else(|| self.properties.get(key))
+    }
+
+    /// The value of a key with all `${provider:path:key}` references resolved; `None` if the key is not set.
+    pub(super) fn get(&self, key: &str) -> Result<Option<Zeroizing<String>>, NodeError> {
+        let Some(value) = self.raw(key) else { return Ok(None) };
+        let value = provider::expand(value, &self.properties, &self.surroundings).map_err(|mut error| {
+            error.message = format!("{key} in {}: {}", self.what, error.message);
+            error
+        })?;
+        let trimmed = value.trim();
+        Ok((!trimmed.is_empty()).then(|| Zeroizing::new(trimmed.to_owned())))
+    }
+
+    /// Whether it has its own key pair for client certificates.
+    pub(super) fn has_keystore(&self) -> bool {
+        self.has("ssl.keystore.location") || self.has("ssl.keystore.key")
+    }
+
+    /// Whether the check of host names is disabled, which means that the key is present but empty.
+    pub(super) fn skips_hostname_check(&self) -> Result<bool, NodeError> {
+        const KEY: &str = "ssl.endpoint.identification.algorithm";
+        Ok(self.has(KEY) && self.get(KEY)?.is_none())
+    }
+
+    /// Reads the file to which `key` refers.
+    pub(super) fn file(&self, key: &str, path: &str) -> Result<Zeroizing<Vec<u8>>, NodeError> {
+        let named = format!("{key} in {} names {path}", self.what);
+        let lacking = |why: &str| Err(NodeError::new(NodeErrorKind::State, format!("{named}, which {why}")));
+        match self.surroundings.file(path) {
+            Ok(Some(bytes)) => Ok(bytes),
+            Ok(None) if self.surroundings.knows(path) => lacking("is not a file"),
+            Ok(None) => lacking("is not mounted in the container"),
+            Err(error) => Err(NodeError::new(error.kind, format!("{named}: {}", error.message))),
+        }
+    }
+
+    /// Asks for the files that its settings for TLS and SASL refer to.
+    pub(super) fn touch(&self) {
+        for (key, _) in self
+            .properties
+            .entries()
+            .filter(|(key, _)| key.contains("ssl.") || key.contains("sasl."))
+        {
+            if let Ok(Some(path)) = self.get(key)
+                && key.ends_with("store.location")
+            {
+                drop(self.surroundings.file(&path));
+            }
+        }
+    }
+}

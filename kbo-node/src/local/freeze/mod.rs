@@ -1,0 +1,5 @@
+//! The freeze of an instant backup.
+
+pub(crate) mod fence;
+pub(crate) mod freezer;
+pub(crate) mod switch;

@@ -1,0 +1,431 @@
+//! The orders of one line to a host.
+
+use std::cell::Cell;
+use std::io::Read;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kbo_archive::topics::Blueprint;
+use kbo_core::ids::NodeName;
+use kbo_core::inventory::Dataset;
+use kbo_core::manifest::{CAPTURE_FORMAT, Manifest};
+use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
+use kbo_node::data::partitions::Template;
+use kbo_transport::carriers::unique_tag;
+use serde_json::{Value, json};
+
+use super::daemon::Daemon;
+use super::gate::Gate;
+use super::jvm::Java;
+use super::registry::{Branch, Scratch, Unpacked};
+use super::server::{knows, prove};
+use super::settings::{self, Settings};
+use super::spares::Spares;
+use crate::branch::allowed::OF_COORDINATORS;
+use crate::branch::forwarder::{Route, await_lifeline};
+use crate::branch::ports::{Offer, Shortage};
+use crate::branch::{
+    Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, Purpose, ROOT,
+    TemplateInfo, allowed, applications, cannot, lock,
+};
+use crate::drill::setup::Properties;
+use crate::drill::{holder, setup};
+use crate::line::{Holder, SILENCE, failed};
+
+/// What one line holds. Dropping it gives that up.
+pub(crate) struct Session<'a> {
+    host: &'static Daemon,
+    socket: &'a UnixStream,
+    /// The key of its template.
+    key: String,
+    /// The template while this line makes it.
+    draft: Option<(Scratch, Template)>,
+    is_maker: bool,
+    backup: Option<Arc<Unpacked>>,
+    branch: Option<String>,
+    /// The settings that the user has asked for in its image.
+    exported: Properties,
+    /// For the lifeline of the forwarder that this line is starting.
+    awaited: Option<Arc<TcpListener>>,
+}
+
+impl Holder for Session<'_> {
+    type Order = Order;
+
+    fn unpack(&mut self, node: &NodeName, request: &StageRequest, archive: &mut dyn Read) -> Result<(), NodeError> {
+        let (folder, template) = self.draft.as_mut().ok_or_else(|| failed("no template is being made"))?;
+        let done = Cell::new(0);
+        let (progress, is_beyond) = (|bytes| done.set(bytes), || done.get() > request.raw_size);
+        let unpacked = match request.dataset {
+            Dataset::Config => holder::unpack(&folder.0.join("nodes"), node, request, archive, &progress, &is_beyond),
+            Dataset::Data => template
+                .unpack(request, archive, &progress, &is_beyond)
+                .map_err(NodeError::from),
+        };
+        if is_beyond() {
+            return Err(NodeError::new(
+                NodeErrorKind::Damaged,
+                "it unpacks to more than its manifest says",
+            ));
+        }
+        unpacked
+    }
+
+    fn obey(&mut self, order: Order, progress: &dyn Fn(u64)) -> Result<Value, NodeError> {
+        let registry = || lock(&self.host.registry);
+        // After any other order than `Supply`, the forwarder has failed.
+        let awaited = self.awaited.take();
+        Ok(match order {
+            Order::Hello => Value::Null,
+            Order::List => json!(registry().list()),
+            Order::Remove(name) => {
+                let all = registry().list().branches;
+                let found = all.iter().find(|branch| branch.name == name || branch.address == name);
+                let server = found.and_then(|branch| registry().remove(&branch.name));
+                json!(server.is_some())
+            }
+            Order::Reset(name) => json!(self.reset(&name)?),
+            Order::AliasProxies => json!(Vec::from_iter(
+                self.gates()?
+                    .iter()
+                    .flat_map(|gate| &gate.passage)
+                    .map(|passage| &passage.door)
+            )),
+            Order::AwaitProxies
+                if self
+                    .gates()?
+                    .iter()
+                    .flat_map(|gate| &gate.passage)
+                    .all(|passage| passage.await_door()) =>
+            {
+                Value::Null
+            }
+            Order::AwaitProxies => {
+                return Err(failed(
+                    "the container with the branch's fixed address does not reach the branch",
+                ));
+            }
+            Order::Claim(key) => json!(self.claim(key, progress)),
+            Order::Check(bytes, is_for_branches) => {
+                if is_for_branches {
+                    self.host.java()?;
+                } else {
+                    settings::prefix()?;
+                }
+                self.host
+                    .with_room(bytes, 0)?
+                    .unfinished
+                    .entry(self.key.clone())
+                    .and_modify(|(_, reserved)| *reserved = bytes);
+                Value::Null
+            }
+            Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2)?),
+            Order::Demand(entrance) => json!(self.demand(&entrance).map_err(cannot("open a port"))?),
+            Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
+            Order::Start(wish, entrance) => json!(self.start(wish, &entrance)?),
+            Order::Detach => json!(self.detach()?),
+            Order::Settle => json!(self.settle()?),
+            Order::Release => json!(self.release()),
+            Order::Export { lets_expire, settings } => json!(self.export(lets_expire, settings)?),
+            Order::Prove => {
+                let kafka = (Ipv4Addr::LOCALHOST, IMAGE_PORT).into();
+                let served = prove(self.backup()?, kafka);
+                if served.is_ok() {
+                    knows(kafka, &self.exported)?;
+                }
+                json!(served)
+            }
+        })
+    }
+}
+
+impl<'a> Session<'a> {
+    pub(crate) fn new(host: &'static Daemon, socket: &'a UnixStream) -> Self {
+        lock(&host.registry).lines += 1;
+        Self {
+            host,
+            socket,
+            key: String::new(),
+            draft: None,
+            is_maker: false,
+            backup: None,
+            branch: None,
+            exported: Properties::new(),
+            awaited: None,
+        }
+    }
+
+    fn backup(&self) -> Result<&Arc<Unpacked>, NodeError> {
+        self.backup.as_ref().ok_or_else(|| failed("no template is claimed"))
+    }
+
+    fn claim(&mut self, key: String, progress: &dyn Fn(u64)) -> bool {
+        self.key = key;
+        let folder = Path::new(PRIVATE).join(unique_tag());
+        loop {
+            let mut registry = lock(&self.host.registry);
+            let known = registry.templates.get(&self.key).map(|one| &one.backup);
+            self.backup = known.filter(|backup| backup.template.is_unchanged()).cloned();
+            if self.backup.is_some() {
+                return true;
+            }
+            if !registry.unfinished.contains_key(&self.key) {
+                registry.unfinished.insert(self.key.clone(), (folder.clone(), 0));
+                break;
+            }
+            drop(registry);
+            progress(0);
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        // Others wait for this line, so it must not hang for ever.
+        let _ = self.socket.set_read_timeout(Some(SILENCE));
+        (self.is_maker, self.draft) = (
+            true,
+            Some((Scratch(folder.clone()), Template::new(folder.join("partitions")))),
+        );
+        false
+    }
+
+    fn seal(&mut self, manifest: &Manifest, blueprint: Blueprint, purpose: Purpose) -> Result<(), NodeError> {
+        let (folder, mut template) = self.draft.take().ok_or_else(|| failed("no template is being made"))?;
+        let Blueprint {
+            mut metadata,
+            unfinished,
+            mut expectation,
+            mut warnings,
+            ..
+        } = blueprint;
+        for (partition, keys) in &unfinished {
+            template.delete_keys(partition, keys, &metadata)?;
+        }
+        for (topic, _) in OF_COORDINATORS {
+            template.merge(topic, &mut metadata)?;
+        }
+        warnings.extend(applications::isolate(&mut template, &mut expectation, purpose)?);
+        if purpose.is_image {
+            template.drop_deleted()?;
+        }
+        // The configuration has keys and passwords, so it goes as soon as it is read.
+        let nodes = Scratch(folder.0.join("nodes"));
+        let is_capture = manifest.format == CAPTURE_FORMAT;
+        let broker = manifest.nodes.iter().find(|node| node.role.is_broker() && !is_capture);
+        let config = broker.map(|node| setup::configuration(&nodes.0, manifest, node, &mut warnings));
+        let own = setup::own_properties(&config.unwrap_or_default());
+        let mut properties = setup::portable(&own);
+        properties.retain(|key, value| allowed::is_of_kafka(key) && allowed::is_plain(value));
+        let captured = manifest.source.iter().flat_map(|source| source.settings.clone());
+        properties.extend(captured.filter(|(key, value)| allowed::objection(key, value).is_none()));
+        let (then, now) = (
+            broker.and_then(|node| node.kafka_version.as_ref()),
+            self.host.java().ok().and_then(Java::kafka_version),
+        );
+        if let Some((then, now)) = then.zip(now.as_ref()).filter(|(then, now)| then != now) {
+            warnings.push(format!("the backup is of Kafka {then}, and the image has {now}"));
+        }
+        let mut settings = Settings {
+            properties,
+            metadata,
+            warnings,
+            adaptations: Adaptations::default(),
+            has_authorizer: own.get("authorizer.class.name").is_some_and(|class| !class.is_empty()),
+            deletion_delay: None,
+        };
+        if is_capture {
+            settings.of_capture(now.as_deref());
+        }
+        let backup = Arc::new(Unpacked {
+            info: TemplateInfo {
+                cluster: manifest.cluster.clone(),
+                backup: manifest.id.clone(),
+                bytes: template.sizes().0,
+            },
+            template,
+            cluster_id: manifest
+                .cluster_id
+                .clone()
+                .ok_or_else(|| failed("the backup has no cluster id"))?,
+            settings,
+            expectation,
+            _folder: folder,
+        });
+        let _ = self.socket.set_read_timeout(None);
+        let mut registry = lock(&self.host.registry);
+        let _changed = registry.templates.insert(self.key.clone(), Arc::clone(&backup).into());
+        registry.unfinished.remove(&self.key);
+        drop(registry);
+        (self.is_maker, self.backup) = (false, Some(backup));
+        Ok(())
+    }
+
+    fn demand(&mut self, entrance: &HostAddress) -> std::io::Result<Option<Demand>> {
+        let (mut ports, mut awaited) = (lock(&self.host.ports), lock(&self.host.awaited));
+        Ok(match ports.shortage(entrance, Instant::now()) {
+            Some(Shortage::Ports(count)) => Some(Demand::Ports(count)),
+            Some(Shortage::Forwarded(ports)) if awaited.strong_count() == 0 => {
+                let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+                listener.set_nonblocking(true)?;
+                let lifeline = listener.local_addr()?.port();
+                *awaited = Arc::downgrade(self.awaited.insert(Arc::new(listener)));
+                Some(Demand::Forwarder(Route { ports, lifeline }))
+            }
+            _ => None,
+        })
+    }
+
+    fn supply(&self, offers: Vec<Offer>, awaited: Option<&TcpListener>) -> Result<(), NodeError> {
+        let lifeline = awaited.map(await_lifeline).transpose()?;
+        let mut ports = lock(&self.host.ports);
+        if let Some(lifeline) = lifeline {
+            ports.tie(lifeline, &offers).map_err(cannot("watch a connection"))?;
+        }
+        ports.supply(offers, Instant::now());
+        Ok(())
+    }
+
+    fn start(&mut self, mut wish: BranchRequest, entrance: &HostAddress) -> Result<Option<BranchInfo>, NodeError> {
+        // Through a forwarded port, all clients are the engine.
+        wish.users.take_if(|_| !entrance.forwarded.is_empty());
+        let (host, backup) = (self.host, self.backup()?);
+        // A spare with retention would lose records while it waits.
+        let has_spares = !wish.is_last && !wish.lets_expire && wish.port.is_none() && wish.alias.is_none();
+        let hostname = wish.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
+        // If the start fails, the next attempt finds the template, and the user the container's log.
+        lock(&host.registry).renew(&self.key, &wish, wish.idle);
+        let limit = Spares::limit(holder::room(ROOT)?.memory);
+        drop(host.with_room(0, 0)?);
+        let next_spare = || {
+            let mut registry = lock(&host.registry);
+            let template = registry.templates.get_mut(&self.key).filter(|_| has_spares)?;
+            template.spares.take(limit, Instant::now())
+        };
+        let spare = std::iter::from_fn(next_spare)
+            .filter_map(|spare| spare.join().ok()?)
+            .find(|server| !server.is_lost())
+            .filter(|server| server.gates[0].address().starts_with(&hostname) && server.asked == wish.settings);
+        let server = match spare.map_or_else(|| host.start(backup, &wish, entrance), |spare| Ok(Some(spare)))? {
+            Some(server) if server.open(host.java()?, &wish)? => server,
+            _ => return Ok(None),
+        };
+
+        let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, lock(&host.registry));
+        if let Some(one) = registry.templates.get_mut(&self.key).filter(|_| has_spares && is_warm) {
+            let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
+            one.spares
+                .refill(move || host.start(&backup, &wish, &entrance).ok().flatten());
+        }
+        let branch = Branch::new(server, (&self.key, &backup.info), wish, entrance.network.clone());
+        let info = branch.info.clone();
+        registry
+            .branches
+            .insert(self.branch.insert(info.name.clone()).clone(), branch);
+        Ok(Some(info))
+    }
+
+    fn gates(&self) -> Result<Arc<[Gate]>, NodeError> {
+        let registry = lock(&self.host.registry);
+        let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
+        Ok(Arc::clone(&branch.ok_or_else(removed)?.server.gates))
+    }
+
+    /// The old Kafka serves until the new one is proven, so a failure leaves the branch as it was.
+    fn reset(&self, name: &str) -> Result<BranchInfo, NodeError> {
+        let mut registry = lock(&self.host.registry);
+        let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
+        branch.detached = branch.detached.map(|_| Instant::now());
+        let (gates, wish, key) = (
+            Arc::clone(&branch.server.gates),
+            branch.wish.clone(),
+            branch.template.clone(),
+        );
+        let backup = registry.templates.get(&key).map(|one| Arc::clone(&one.backup));
+        drop(registry);
+        let backup = backup.filter(|backup| backup.template.is_unchanged());
+        let backup =
+            backup.ok_or_else(|| failed("the template of the branch has changed").hint("start a new branch"))?;
+        let server = self.host.start_behind(gates, &backup, &wish)?;
+
+        let mut registry = lock(&self.host.registry);
+        let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
+        server.open(self.host.java()?, &wish)?;
+        let old = std::mem::replace(&mut branch.server, server);
+        let _ = std::thread::Builder::new().spawn(move || drop(old));
+        Ok(branch.info())
+    }
+
+    fn settle(&self) -> Result<Adaptations, NodeError> {
+        let registry = lock(&self.host.registry);
+        let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
+        let settling = branch.map(|branch| branch.server.settling(branch.wish.patience));
+        drop(registry);
+        settling.ok_or_else(removed)?()
+    }
+
+    fn detach(&mut self) -> Result<BranchInfo, NodeError> {
+        let mut registry = lock(&self.host.registry);
+        let branch = self.branch.as_ref().and_then(|name| registry.branches.get_mut(name));
+        let branch = branch.ok_or_else(removed)?;
+        branch.detached = Some(Instant::now());
+        Ok(branch.info())
+    }
+
+    /// Removes the line's branch, and returns whether its Kafka ran until now. Nobody waits for the stop.
+    fn release(&mut self) -> bool {
+        let server = self
+            .branch
+            .take()
+            .and_then(|name| lock(&self.host.registry).remove(&name));
+        let Some(server) = server else { return false };
+        let ran = !server.is_lost();
+        let _ = std::thread::Builder::new().spawn(move || drop(server));
+        ran
+    }
+
+    fn export(
+        &mut self,
+        lets_expire: bool,
+        asked: Properties,
+    ) -> Result<(Vec<String>, String, Vec<String>), NodeError> {
+        self.exported = asked;
+        let (backup, version) = (self.backup()?, self.host.java().ok().and_then(Java::kafka_version));
+        let mut settings = backup
+            .settings
+            .fitted(version.as_deref(), lets_expire)
+            .with(&self.exported);
+        let mut variables = settings.variables(&backup.cluster_id)?;
+        // Testcontainers format the log dir with a cluster id of their own.
+        backup
+            .template
+            .link(Path::new(&format!("{ROOT}{IMAGE_DATA}")), &settings.metadata, None)?;
+        let advertised = format!("{}ADVERTISED_LISTENERS", settings::prefix()?);
+        // The base image may have an address of its own.
+        variables.push(format!("{advertised}="));
+        Ok((variables, advertised, settings.warnings))
+    }
+}
+
+fn removed() -> NodeError {
+    failed("somebody has removed the branch")
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        let is_detached = |name: &String| {
+            lock(&self.host.registry)
+                .branches
+                .get(name)
+                .is_some_and(|branch| branch.detached.is_some())
+        };
+        if !self.branch.as_ref().is_some_and(is_detached) {
+            self.release();
+        }
+        self.draft = None;
+        let mut registry = lock(&self.host.registry);
+        registry.lines -= 1;
+        if self.is_maker {
+            registry.unfinished.remove(&self.key);
+        }
+    }
+}

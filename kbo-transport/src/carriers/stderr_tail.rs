@@ -1,0 +1,85 @@
+//! Keeps the agent's output on standard error, for the error message if the agent dies.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Number of bytes that are kept. The end matters most, and nobody reads more than a screenful.
+const KEPT: usize = 4096;
+
+/// The last few KiB of an agent's standard error; clones share it.
+#[derive(Clone, Default)]
+pub struct StderrTail {
+    ring: Arc<Mutex<VecDeque<u8>>>,
+}
+
+impl StderrTail {
+    fn ring(&self) -> MutexGuard<'_, VecDeque<u8>> {
+        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Appends output and drops the oldest bytes beyond the limit.
+    pub(crate) fn push(&self, bytes: &[u8]) {
+        let tail = &bytes[bytes.len().saturating_sub(KEPT)..];
+        let mut ring = self.ring();
+        let excess = (ring.len() + tail.len()).saturating_sub(KEPT);
+        ring.drain(..excess);
+        ring.extend(tail);
+    }
+
+    pub(crate) fn clear(&self) {
+        self.ring().clear();
+    }
+
+    /// Appends a remark by kbo on its own line.
+    pub(crate) fn remark(&self, text: &str) {
+        let fresh = self.ring().back().is_none_or(|last| *last == b'\n');
+        let start = if fresh { "" } else { "\n" };
+        self.push(format!("{start}{text}\n").as_bytes());
+    }
+
+    /// The output as text, without control characters that could manipulate a terminal.
+    pub(crate) fn text(&self) -> String {
+        let bytes: Vec<u8> = self.ring().iter().copied().collect();
+        printable(&bytes)
+    }
+
+    /// Returns [`Self::text`] as a function, for [`crate::carriers::AgentPipe`].
+    pub(crate) fn reader(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
+        let complaints = self.clone();
+        Arc::new(move || complaints.text())
+    }
+}
+
+/// Converts untrusted bytes to text that is safe to print on a terminal.
+pub(crate) fn printable(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    text.trim()
+        .chars()
+        .filter(|c| *c == '\n' || *c == '\t' || !c.is_control())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_end_is_kept() {
+        let complaints = StderrTail::default();
+        for n in 0..10_000 {
+            complaints.push(format!("line {n}\n").as_bytes());
+        }
+        complaints.push(&vec![b'x'; 3 * KEPT]);
+        complaints.push(b"\nthe end");
+        assert!(complaints.text().ends_with("the end"));
+        assert!(complaints.text().len() <= KEPT);
+    }
+
+    #[test]
+    fn escape_sequences_do_not_reach_a_terminal() {
+        let complaints = StderrTail::default();
+        complaints.push(b"bad\x1b[2J\x07");
+        complaints.remark("status 1");
+        assert_eq!(complaints.text(), "bad[2J\nstatus 1");
+    }
+}

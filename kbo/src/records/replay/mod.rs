@@ -1,0 +1,325 @@
+//! Writes the records of a topic from a backup into a running cluster. Nothing is stopped.
+
+mod audit;
+mod groups;
+mod map;
+mod retention;
+mod run;
+mod sending;
+mod settings;
+mod tail;
+mod target;
+#[cfg(test)]
+mod tests;
+mod topic;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+pub(crate) use kbo_archive::topics::Opened;
+use kbo_archive::topics::{Watch, find_decided};
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::restore::hold::Hold;
+use kbo_core::run::report::Outcome;
+use kbo_core::text::counted;
+use kbo_core::topics::is_internal;
+pub(crate) use kbo_core::topics::{ClusterContents, Topic};
+use serde::Serialize;
+
+use self::run::Replayer;
+pub use self::target::Target;
+use crate::{Cluster, Error};
+
+/// No hint says to delete the topic: even one that kbo has created may have records by now that are in no backup.
+const START_OVER: &str = "to start over, name a new topic with --to";
+
+/// Which records to write, and where.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Replay {
+    /// The topic in the backup.
+    pub topic: String,
+    /// The topic to write to; `None` for the same name. It is created if it does not exist.
+    pub to: Option<String>,
+    /// Only this partition.
+    pub partition: Option<i32>,
+    /// Only records from this time on.
+    pub since: Option<Timestamp>,
+    /// Only records before this time.
+    pub until: Option<Timestamp>,
+    /// Spread the records over so many partitions by their keys. Otherwise each keeps its partition.
+    pub partitions: Option<i32>,
+    /// Settings of a new topic that differ from those in the backup. An empty value stands for the cluster's default.
+    pub settings: BTreeMap<String, String>,
+    /// Whether to translate and commit the offsets of consumer groups.
+    pub groups: bool,
+    /// Whether Kafka may delete the records at once. By default a new topic gets a retention hold, and any other is refused.
+    pub lets_expire: bool,
+    /// What to do if the topic exists.
+    pub existing: Existing,
+    /// The folder for offset maps; `None` for `.kbo/replays` in the store.
+    pub maps: Option<PathBuf>,
+}
+
+impl Replay {
+    /// Replays all records of a topic into one of the same name. The other options are fields.
+    pub fn of(topic: impl Into<String>) -> Self {
+        Self {
+            topic: topic.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Writes to this topic instead.
+    #[must_use]
+    pub fn to(mut self, topic: impl Into<String>) -> Self {
+        self.to = Some(topic.into());
+        self
+    }
+}
+
+/// What a replay does with a topic that exists. An interrupted replay continues in any case.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Existing {
+    /// It is used if it is empty.
+    #[default]
+    IfEmpty,
+    /// The replay is refused, even if the topic is empty.
+    Refuse,
+    /// The records are added behind those that it has.
+    Append,
+}
+
+/// What happens during a replay.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum ReplayEvent<'a> {
+    /// Progress in a partition of the backup.
+    Read {
+        /// Number of the partition in the backup.
+        partition: i32,
+        /// How many of its bytes are done, estimated by offsets.
+        bytes: u64,
+    },
+    /// One of [`Replayed::warnings`].
+    Warning(&'a str),
+}
+
+/// How far a replay came.
+#[derive(Debug, Default, Serialize)]
+#[must_use = "the replay may have ended early"]
+#[non_exhaustive]
+pub struct Replayed {
+    /// The topic that was written to.
+    pub topic: String,
+    /// The id of its cluster.
+    pub cluster_id: String,
+    /// Whether the replay has created it.
+    pub created: bool,
+    /// Whether this run continued an earlier one.
+    pub resumed: bool,
+    /// Records that Kafka has confirmed, including those of earlier runs.
+    pub records: u64,
+    /// Those of this run.
+    pub written: u64,
+    /// Records that were sent but not confirmed. The next run finds out whether they arrived.
+    pub unconfirmed: u64,
+    /// Each partition of the topic.
+    pub partitions: Vec<Reached>,
+    /// The offsets that this run has committed, by group and partition.
+    pub groups: BTreeMap<String, BTreeMap<i32, i64>>,
+    /// The retention hold with which this run has created the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+    /// The file with the offset map.
+    pub map: PathBuf,
+    /// What is worth knowing.
+    pub warnings: Vec<String>,
+    /// What somebody has to look at.
+    pub attention: Vec<String>,
+    /// Why it ended early.
+    #[serde(skip)]
+    pub failure: Option<Error>,
+}
+
+/// How far a replay came in a partition of its target.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Reached {
+    /// Number of the partition in the target topic.
+    pub partition: i32,
+    /// Records that it has got.
+    pub records: u64,
+    /// Its end offset before the replay.
+    pub start: i64,
+    /// One after the offset of the last of these records.
+    pub end: i64,
+    /// Partition and offset of that record in the backup.
+    pub last: Option<(i32, i64)>,
+}
+
+impl Cluster {
+    /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
+    ///
+    /// ```no_run
+    /// use kbo::replay::{Replay, Target};
+    ///
+    /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// let id = cluster.find("latest", kbo::Wanted::Whole).await?.id;
+    /// let kbo::backups::Contents { backup, picture, .. } = cluster.catalog().contents(id, "replay").await?;
+    /// let (replay, target) = (Replay::of("orders").to("orders-yesterday"), Target::of(&cluster).await?);
+    /// println!("{}", cluster.replay(backup, picture, replay, target, |_| {}).await?.verdict());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if the replay is refused, or its topic cannot be prepared. Later failures are in [`Replayed::failure`].
+    pub async fn replay(
+        &self,
+        backup: Arc<dyn Opened>,
+        picture: ClusterContents,
+        replay: Replay,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Replayed, Error> {
+        let in_store = self.config().storage.cold.join(".kbo/replays");
+        replay.run(backup, picture, in_store, target, watch).await
+    }
+}
+
+impl Replay {
+    /// `maps` is the folder for offset maps, unless the request names one.
+    pub(crate) async fn run(
+        self,
+        backup: Arc<dyn Opened>,
+        mut picture: ClusterContents,
+        maps: PathBuf,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Replayed, Error> {
+        let replay = self;
+        blocking(move || {
+            let reading = Watch {
+                progress: &|_, _| {},
+                cancel: &|| target.cancel.is_asked(),
+            };
+            find_decided(&*backup, &mut picture, std::slice::from_ref(&replay.topic), &reading)?;
+            let run = Replayer {
+                replay: &replay,
+                backup: &*backup,
+                picture: &picture,
+                topic: replay.check(&picture)?,
+                to: replay.target(),
+                target: &target,
+                watch: &watch,
+                now: Timestamp::now().as_millisecond(),
+                report: Replayed::default(),
+            };
+            run.run(replay.maps.as_ref().unwrap_or(&maps))
+        })
+        .await
+    }
+
+    /// Checks what can be checked without a cluster. Returns the topic in the backup.
+    ///
+    /// # Errors
+    /// Fails if the backup lacks what is asked for, or no topic can be like that.
+    #[doc(hidden)]
+    pub fn check<'a>(&self, picture: &'a ClusterContents) -> Result<&'a Topic, Error> {
+        let (name, to) = (&self.topic, self.target());
+        let topic = picture
+            .topics
+            .get(name)
+            .ok_or_else(|| Error::usage(format!("the backup has no topic {name}")))?;
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        if matches!(to, "" | "." | "..") || to.len() > 249 || !to.chars().all(is_legal) {
+            return Err(Error::usage(format!("{to:?} cannot be the name of a topic"))
+                .hint("use up to 249 letters, digits, dots, underscores and hyphens"));
+        }
+        if is_internal(to) {
+            return Err(Error::usage(format!(
+                "kbo does not write to {to}: names that begin with __ are Kafka's own"
+            ))
+            .hint("name another topic with --to; --groups sets the offsets of groups"));
+        }
+        if let Some(partition) = self
+            .partition
+            .filter(|partition| !topic.partitions.contains_key(partition))
+        {
+            return Err(Error::usage(format!(
+                "topic {name} has no partition {partition} in the backup"
+            )));
+        }
+        if self.partitions.is_some_and(|count| count < 1) {
+            return Err(Error::usage("a topic needs at least one partition"));
+        }
+        if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
+            return Err(Error::usage("--since has to be before --until"));
+        }
+        match topic
+            .partitions
+            .iter()
+            .find(|(number, partition)| self.reads(**number) && partition.held.is_none())
+        {
+            Some((number, _)) => Err(Error::new(
+                Outcome::Refused,
+                format!("the backup has no replica of {name}-{number}"),
+            )
+            .hint("use another backup, or replay the other partitions with --partition and --append")),
+            None => Ok(topic),
+        }
+    }
+
+    /// Whether a partition of the backup is replayed.
+    #[doc(hidden)]
+    pub fn reads(&self, partition: i32) -> bool {
+        self.partition.is_none_or(|wanted| wanted == partition)
+    }
+
+    fn target(&self) -> &str {
+        self.to.as_ref().unwrap_or(&self.topic)
+    }
+}
+
+impl Replayed {
+    /// The result as a value. Unlike other runs, a replay that fails is not undone.
+    pub fn outcome(&self) -> Outcome {
+        match &self.failure {
+            Some(failure) => failure.outcome,
+            None if self.attention.is_empty() => Outcome::Done,
+            None => Outcome::Attention,
+        }
+    }
+
+    /// The result as a sentence.
+    pub fn verdict(&self) -> String {
+        let done = format!("{} replayed into topic {}", counted(self.records, "record"), self.topic);
+        match (&self.failure, self.unconfirmed) {
+            (None, _) if self.resumed => format!("{done}, {} of them by this run", self.written),
+            (None, _) => done,
+            (Some(failure), 0) => format!("the replay is not complete: {failure}; {done}"),
+            (Some(failure), more) => {
+                format!("the replay is not complete: {failure}; {done}, and {more} more sent but not confirmed")
+            }
+        }
+    }
+}
+
+pub(crate) fn of_kafka(error: NodeError) -> Error {
+    let outcome = match error.kind {
+        NodeErrorKind::Interrupted => Outcome::Interrupted,
+        _ => Outcome::Failed,
+    };
+    Error::new(outcome, &error.message)
+        .maybe_hint(error.hint.clone())
+        .caused_by(error)
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    crate::access::transports::blocking(work).await?
+}

@@ -1,0 +1,275 @@
+//! Seed files: test data with their offsets in one file, which needs neither a kbo.toml nor a cluster.
+
+mod capture;
+mod moment;
+mod reading;
+mod selection;
+mod settings;
+mod trust;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+pub use capture::{Capture, Captured};
+use jiff::Timestamp;
+use kbo_archive::store::capture::CaptureFile;
+use kbo_archive::store::{OpenBackup, verify_held};
+use kbo_archive::topics::{Opened, Watch, hidden_records, look};
+use kbo_core::ids::BackupId;
+use kbo_core::manifest::CAPTURE_FORMAT;
+use kbo_core::ports::topics::PartitionName;
+use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress};
+
+use super::branch::{Branch, Branching, Image, Imaging, Origin};
+use super::drill::DrillEvent;
+use crate::access::program::Program;
+use crate::catalog::{Contents, VerifyMode, VerifyReport};
+use crate::error::OrUsage;
+use crate::records::replay::{Replay, ReplayEvent, Replayed, Target, blocking};
+use crate::{Cancel, Error};
+
+/// An exported backup or a [`Capture`], open where it lies.
+#[derive(Clone)]
+pub struct Seed {
+    /// `None` for the empty one.
+    path: Option<PathBuf>,
+    pub(crate) backup: Arc<OpenBackup>,
+    pub(crate) program: Program,
+    pub(crate) cancel: Cancel,
+}
+
+impl Seed {
+    /// Opens a file. Its records are verified when they are read.
+    ///
+    /// # Errors
+    /// Fails if it cannot be read, or is no whole export or capture.
+    pub async fn open(path: impl Into<PathBuf>) -> Result<Self, Error> {
+        let path = path.into();
+        blocking(move || {
+            kbo_disk::regular::open(&path).or_usage(|| format!("cannot open {}", path.display()))?;
+            let backup = OpenBackup::of_file(&path).map_err(|error| {
+                let is_pointer =
+                    kbo_disk::regular::read(&path, 1024).is_ok_and(|text| text.starts_with(b"version https://git-lfs"));
+                Error::from(error).maybe_hint(is_pointer.then_some("it is a pointer of Git LFS: run `git lfs pull`"))
+            })?;
+            Ok(Self::of(backup, Some(path)))
+        })
+        .await
+    }
+
+    /// The seed without topics.
+    ///
+    /// # Errors
+    /// Fails if no temporary file can be written.
+    pub async fn empty() -> Result<Self, Error> {
+        blocking(|| {
+            let folder = tempfile::tempdir().or_usage(|| "cannot create a temporary folder".to_owned())?;
+            let path = folder.path().join("empty.tar");
+            // With a fixed time it has the same bytes each time, and finds its template again.
+            CaptureFile::create(&path, false)?.write::<Error>(Timestamp::UNIX_EPOCH, BTreeMap::new(), |_| Ok(()))?;
+            Ok(Self::of(OpenBackup::of_file(&path)?, None))
+        })
+        .await
+    }
+
+    fn of(backup: OpenBackup, path: Option<PathBuf>) -> Self {
+        Self {
+            path,
+            backup: Arc::new(backup),
+            program: Program::default(),
+            cancel: Cancel::default(),
+        }
+    }
+
+    /// Names the program `kbo`, which hosts the branches. By default it is taken from PATH.
+    #[must_use]
+    pub fn program(self, file: impl Into<PathBuf>) -> Self {
+        Self {
+            program: Program::At(file.into()),
+            ..self
+        }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    #[doc(hidden)]
+    pub fn program_is_this(self) -> Self {
+        Self {
+            program: Program::This,
+            ..self
+        }
+    }
+
+    /// Lets this handle interrupt the start of branches and the making of images.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn cancel(self, cancel: Cancel) -> Self {
+        Self { cancel, ..self }
+    }
+
+    /// The id of its backup, which is the time at which that began.
+    #[doc(hidden)]
+    pub fn id(&self) -> &BackupId {
+        &self.backup.manifest().id
+    }
+
+    /// Whether it is a capture. Only an export can be imported and restored.
+    #[doc(hidden)]
+    pub fn is_capture(&self) -> bool {
+        self.backup.manifest().format == CAPTURE_FORMAT
+    }
+
+    /// Starts a branch of it, which belongs to this user and the working folder.
+    ///
+    /// # Errors
+    /// As for [`Cluster::branch`](crate::Cluster::branch). It also refuses an image of the file's choice that is not known to be Kafka's.
+    pub async fn branch(&self, how: &Branching, watch: impl Fn(DrillEvent<'_>) + Sync) -> Result<Branch, Error> {
+        Origin::File(self).branch(how, &watch).await
+    }
+
+    /// Makes a container image that serves it.
+    ///
+    /// # Errors
+    /// As for [`Self::branch`] and [`Cluster::image`](crate::Cluster::image).
+    pub async fn image(&self, how: &Imaging, watch: impl Fn(DrillEvent<'_>) + Sync) -> Result<Image, Error> {
+        Origin::File(self).image(how, &watch).await
+    }
+
+    /// Its topics, groups and records.
+    ///
+    /// # Errors
+    /// Fails if it is damaged.
+    pub async fn contents(&self) -> Result<Contents, Error> {
+        let (id, Self { backup, cancel, .. }) = (self.id().clone(), self.clone());
+        let argument = kbo_core::text::quoted(&self.to_string());
+        blocking(move || {
+            let picture = look(
+                &*backup,
+                &Watch {
+                    progress: &|_, _| {},
+                    cancel: &|| cancel.is_asked(),
+                },
+            )?;
+            Ok(Contents {
+                id,
+                backup,
+                picture,
+                argument,
+            })
+        })
+        .await
+    }
+
+    /// Verifies it. Damage is in the report.
+    ///
+    /// # Errors
+    /// Fails only if no thread can do the work.
+    pub async fn verify(&self, mode: VerifyMode) -> Result<VerifyReport, Error> {
+        let (backup, silent): (_, VerifyProgress) = (Arc::clone(&self.backup), Arc::new(|_, _, _| {}));
+        if mode == VerifyMode::Quick {
+            // It would not have opened without one of them.
+            let archives = backup.manifest().archives.iter().map(|archive| ArchiveVerdict {
+                name: archive.name.clone(),
+                ok: true,
+                findings: vec![],
+            });
+            return Ok(VerifyReport {
+                id: self.id().clone(),
+                findings: vec![],
+                archives: archives.collect(),
+                verdicts: vec![],
+            });
+        }
+        let depth = if mode == VerifyMode::Deep {
+            Depth::Records
+        } else {
+            Depth::Bytes
+        };
+        blocking(move || {
+            Ok(verify_held(
+                backup.archives(),
+                backup.manifest(),
+                depth,
+                &silent,
+                &AtomicBool::new(false),
+            ))
+        })
+        .await
+    }
+
+    /// The number of records that the file holds before the start of each partition, where no reader shows them. Captures of 0.5 can
+    /// have such records, and so can exports, which are never rewritten.
+    ///
+    /// # Errors
+    /// Fails if it is damaged.
+    #[doc(hidden)]
+    pub async fn hidden_records(&self) -> Result<BTreeMap<PartitionName, u64>, Error> {
+        let (Contents { backup, picture, .. }, cancel) = (self.contents().await?, self.cancel.clone());
+        blocking(move || {
+            let watch = Watch {
+                progress: &|_, _| {},
+                cancel: &|| cancel.is_asked(),
+            };
+            Ok(hidden_records(&*backup, picture, &watch)?)
+        })
+        .await
+    }
+
+    /// Writes the records of one of its topics to a running cluster. The offset maps are in `~/.local/state/kbo/replays` by default.
+    ///
+    /// # Errors
+    /// As for [`Cluster::replay`](crate::Cluster::replay).
+    pub async fn replay(
+        &self,
+        replay: Replay,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Replayed, Error> {
+        let maps = replay.maps.clone().or_else(|| Some(state_folder()?.join("replays")));
+        let maps =
+            maps.ok_or_else(|| Error::usage("there is no folder for the offset map").hint("name one with --maps"))?;
+        let Contents { backup, picture, .. } = self.contents().await?;
+        replay.run(backup, picture, maps, target, watch).await
+    }
+
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
+    }
+
+    /// What the names of its branches begin with.
+    pub(crate) fn name(&self) -> String {
+        let Some(path) = &self.path else {
+            return "empty".to_owned();
+        };
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        stem.parse::<kbo_core::ids::BackupName>()
+            .map_or_else(|_| "seed".to_owned(), |name| name.to_string())
+    }
+}
+
+/// Where kbo keeps for seeds what a cluster has in its store.
+pub(crate) fn state_folder() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|folder| folder.is_absolute());
+    let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
+    Some(state?.join("kbo"))
+}
+
+impl fmt::Display for Seed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.path {
+            Some(path) => path.display().fmt(f),
+            None => f.write_str("the empty seed"),
+        }
+    }
+}
+
+impl fmt::Debug for Seed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Seed").field(&self.path).finish()
+    }
+}
