@@ -3,8 +3,10 @@
 //! A door is a container with that address. It shares the host's volume, and passes each connection through a socket in there, so it works
 //! in whatever network the host is. Its first connection is its lifeline, which the host closes when the branch is removed.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+#[cfg(target_os = "linux")]
+pub(crate) mod server;
+
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -14,13 +16,10 @@ use kbo_transport::carriers::unique_tag;
 use kbo_transport::engine_api::containers;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::io::{AsyncReadExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::task::{AbortHandle, JoinSet};
 
-use super::forwarder::{ARRIVAL, LABEL};
+use super::Hosts;
+use super::forwarder::LABEL;
 use super::hosts::PAUSE;
-use super::{Hosts, PRIVATE};
 use crate::drill::sandbox::body;
 
 /// The variable that makes the host's program a door. It has the [`AliasProxy`], as JSON.
@@ -60,52 +59,6 @@ pub(super) struct AliasProxy {
     port: u16,
     /// Without one, the engine forwards the port.
     alias: Option<Alias>,
-}
-
-/// The host's side of a door.
-pub(super) struct Passage {
-    pub(super) door: AliasProxy,
-    task: AbortHandle,
-    arrival: tokio::sync::watch::Receiver<bool>,
-}
-
-impl Passage {
-    pub(super) fn to(gate: SocketAddr, port: u16, alias: Option<Alias>) -> io::Result<Self> {
-        let socket = Path::new(PRIVATE).join(unique_tag());
-        let (listener, (arrived, arrival)) = (UnixListener::bind(&socket)?, tokio::sync::watch::channel(false));
-        let task = tokio::spawn(async move {
-            let (_lifeline, mut clients) = (listener.accept().await, JoinSet::new());
-            arrived.send_replace(true);
-            loop {
-                match listener.accept().await {
-                    Ok((client, _)) => {
-                        drop(clients.spawn(async move { carry(TcpStream::connect(gate).await?, client).await }))
-                    }
-                    Err(_) => tokio::time::sleep(PAUSE).await,
-                }
-                while clients.try_join_next().is_some() {}
-            }
-        });
-        Ok(Self {
-            door: AliasProxy { socket, port, alias },
-            task: task.abort_handle(),
-            arrival,
-        })
-    }
-
-    /// Waits for the door to listen, and returns whether it does.
-    pub(super) fn await_door(&self) -> bool {
-        let begun = Instant::now();
-        while !*self.arrival.borrow() && begun.elapsed() < ARRIVAL {
-            std::thread::sleep(PAUSE / 10);
-        }
-        *self.arrival.borrow()
-    }
-
-    pub(super) fn close(&self) {
-        self.task.abort();
-        let _ = std::fs::remove_file(&self.door.socket);
-    }
 }
 
 impl Hosts {
@@ -202,28 +155,4 @@ impl Hosts {
 pub(super) fn taken(port: u16) -> NodeError {
     NodeError::new(NodeErrorKind::Refused, format!("the port {port} is taken"))
         .hint("choose another --port; `kbo branches` shows whether a branch has it")
-}
-
-/// The program of a door.
-pub(super) async fn serve(door: &str) -> io::Result<()> {
-    let AliasProxy { socket, port, .. } = serde_json::from_str(door)?;
-    let (listener, mut lifeline) = (
-        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?,
-        UnixStream::connect(&socket).await?,
-    );
-    loop {
-        let socket = socket.clone();
-        tokio::select! {
-            _ = lifeline.read_u8() => return Ok(()),
-            client = listener.accept() => match client {
-                Ok((client, _)) => drop(tokio::spawn(async move { carry(client, UnixStream::connect(socket).await?).await })),
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            },
-        }
-    }
-}
-
-async fn carry(mut outer: TcpStream, mut inner: UnixStream) -> io::Result<()> {
-    outer.set_nodelay(true)?;
-    copy_bidirectional(&mut outer, &mut inner).await.map(drop)
 }

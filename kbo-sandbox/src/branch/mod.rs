@@ -16,14 +16,14 @@
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
-//! | `allowed`, `adaptations` | on both sides | which settings a branch takes; what it has changed to suit one node |
+//! | `allowed`, `adaptations`, `connect` | on both sides | which settings a branch takes; what it has changed to suit one node; which records are Connect's |
 //! | `ports`, `gate`, `peer` | in the host | which port a branch may get; the port of a branch; the user of a client |
 //! | `applications`, `deleted` | in the host | empties Connect's configurations, and warns of what is not isolated; frees the space of deleted topics |
 
 mod adaptations;
 mod alias_proxy;
 mod allowed;
-mod applications;
+mod connect;
 mod forwarder;
 #[cfg(target_os = "linux")]
 mod host;
@@ -41,10 +41,11 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 pub use adaptations::Adaptations;
+#[cfg(target_os = "linux")]
 use adaptations::Overruled;
 pub use alias_proxy::Alias;
 pub use allowed::objection;
-pub use applications::is_record_of_connect;
+pub use connect::is_record_of_connect;
 #[cfg(target_os = "linux")]
 pub use host::daemon::serve;
 pub use hosts::{Host, Hosts};
@@ -53,7 +54,6 @@ use jiff::Timestamp;
 use kbo_archive::topics::Blueprint;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::Manifest;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::restore::served::Served;
 pub use network::Network;
 pub use owner::{Owner, Owners};
@@ -61,8 +61,6 @@ use serde::{Deserialize, Serialize};
 
 /// Where the host's volume is mounted.
 const ROOT: &str = "/branches";
-/// The folder that Kafka's user cannot enter.
-const PRIVATE: &str = "/branches/private";
 const SOCKET: &str = "/branches/private/socket";
 /// Is set for a host in the network of the container that runs kbo. Once that has ended, nobody can reach the host's branches.
 const GUEST: &str = "KBO_GUEST";
@@ -240,17 +238,4 @@ pub enum Order {
     },
     /// Tell what a container of that image serves in the host's network, or why that is not the backup yet.
     Prove,
-}
-
-fn cannot(doing: &str) -> impl Fn(std::io::Error) -> NodeError {
-    move |error| {
-        NodeError::new(
-            NodeErrorKind::Io,
-            format!("the container of the branches cannot {doing}: {error}"),
-        )
-    }
-}
-
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -4,24 +4,24 @@
 //! Anybody in the network can connect to the socket. So the host admits only root and the user who has created it. Other containers in that
 //! network have these too, so it also asks for a password, which only the engine tells.
 
-use std::io::{self, Read};
-use std::time::Duration;
+#[cfg(target_os = "linux")]
+pub(crate) mod server;
 
 use bollard::models::ContainerInspectResponse;
 use kbo_transport::carriers::stderr_tail::StderrTail;
 use kbo_transport::carriers::{AgentPipe, unique_tag};
 use rustix::process::geteuid;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 
 /// The host's variable with the name of the socket, the user and the password.
 pub(super) const VARIABLE: &str = "KBO_SHORTCUT";
-/// Time for a caller to say the password.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) struct Shortcut {
     /// It begins with a zero byte, so it is no file.
     socket: String,
+    /// The id of the user who has created the host.
+    #[cfg(target_os = "linux")]
     user: u32,
     password: String,
 }
@@ -41,11 +41,12 @@ impl Shortcut {
 
     pub(super) fn parse(value: &str) -> Option<Self> {
         let (name, rest) = value.split_once(' ')?;
-        let (user, password) = rest.split_once(' ')?;
+        let user_and_password = rest.split_once(' ')?;
         Some(Self {
             socket: format!("\0kbo-branches-{name}"),
-            user: user.parse().ok()?,
-            password: password.to_owned(),
+            #[cfg(target_os = "linux")]
+            user: user_and_password.0.parse().ok()?,
+            password: user_and_password.1.to_owned(),
         })
     }
 
@@ -67,41 +68,5 @@ impl Shortcut {
         stream.write_all(self.password.as_bytes()).await.ok()?;
         let (reader, writer) = stream.into_split();
         Some(AgentPipe::new(reader, writer, &StderrTail::default(), ()))
-    }
-
-    pub(super) fn listen(&self) -> io::Result<std::os::unix::net::UnixListener> {
-        let listener = UnixListener::bind(&self.socket)?.into_std()?;
-        listener.set_nonblocking(false).map(|()| listener)
-    }
-
-    pub(super) fn knows(&self, caller: &std::os::unix::net::UnixStream) -> bool {
-        // rustix does not allow for a process outside this container, whose id is 0.
-        let peer = caller.try_clone().and_then(|socket| {
-            socket.set_nonblocking(true)?;
-            UnixStream::from_std(socket)?.peer_cred()
-        });
-        caller.set_nonblocking(false).is_ok() && peer.is_ok_and(|peer| [0, self.user].contains(&peer.uid()))
-    }
-
-    pub(super) fn admits(&self, mut caller: &std::os::unix::net::UnixStream) -> bool {
-        let mut said = vec![0; self.password.len()];
-        let heard = caller
-            .set_read_timeout(Some(PATIENCE))
-            .and_then(|()| caller.read_exact(&mut said))
-            .and_then(|()| caller.set_read_timeout(None));
-        heard.is_ok() && openssl::memcmp::eq(&said, self.password.as_bytes())
-    }
-}
-
-#[tokio::test]
-async fn only_a_caller_with_the_password_is_admitted() {
-    let [own, mut stranger] = [(); 2].map(|()| Shortcut::parse(&Shortcut::variable().unwrap()).unwrap());
-    assert!(own.connect().await.is_none());
-    let listener = own.listen().unwrap();
-    stranger.socket.clone_from(&own.socket);
-    for (caller, is_admitted) in [(&stranger, false), (&own, true)] {
-        let _pipe = caller.connect().await.unwrap();
-        let (socket, _) = listener.accept().unwrap();
-        assert_eq!(own.knows(&socket) && own.admits(&socket), is_admitted);
     }
 }

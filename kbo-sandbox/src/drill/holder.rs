@@ -17,7 +17,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::inquiry::Inquiry;
 use super::{Order, Prepared, ROOT, Room, setup, unpacked};
-use crate::line::{Holder, failed, frames};
+use crate::line::failed;
+use crate::line::holder::{Holder, frames};
 
 /// Takes orders from standard input. When that ends, or on SIGTERM, it ends the nodes, removes their data and exits.
 ///

@@ -127,7 +127,7 @@ impl Inquiry {
             let expired: BTreeSet<String> = self
                 .members
                 .iter()
-                .flat_map(|member| logs::expired(&member.name))
+                .flat_map(|member| logs::of_nodes::expired(&member.name))
                 .collect();
             for (partition, finding) in found {
                 if expired.contains(&partition) {
@@ -143,9 +143,12 @@ impl Inquiry {
         unjudged.dedup();
         let findings = self.judge.verdict(ended, self.findings, &unjudged)?;
         if !findings.is_empty() {
-            logs::check_disk()?;
+            logs::of_nodes::check_disk()?;
         }
-        let versions = self.members.iter().filter_map(|member| logs::version(&member.name));
+        let versions = self
+            .members
+            .iter()
+            .filter_map(|member| logs::of_nodes::version(&member.name));
         Ok(Rehearsal {
             kafka_versions: versions.collect::<BTreeSet<_>>().into_iter().collect(),
             sampled: self.sample,
@@ -156,7 +159,7 @@ impl Inquiry {
 
     /// A finding for each node that has ended.
     fn ended(&self) -> Result<Vec<String>, NodeError> {
-        let ended = self.members.iter().map(|member| logs::ended(&member.name));
+        let ended = self.members.iter().map(|member| logs::of_nodes::ended(&member.name));
         ended.filter_map(Result::transpose).collect()
     }
 

@@ -31,6 +31,7 @@ use std::time::Duration;
 #[cfg(target_os = "linux")]
 pub use holder::serve;
 use kbo_core::ids::NodeName;
+#[cfg(target_os = "linux")]
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::Manifest;
 use kbo_core::topics::Holdings;
@@ -106,6 +107,7 @@ fn home(node: &NodeName) -> PathBuf {
 }
 
 /// The folder in which an archive's paths begin.
+#[cfg(target_os = "linux")]
 fn unpacked(root: impl AsRef<Path>, node: &NodeName, dataset: Dataset) -> PathBuf {
     root.as_ref().join(node.as_str()).join(dataset.to_string())
 }

@@ -17,11 +17,12 @@ use super::jvm::Java;
 use super::registry::{Registry, Unpacked};
 use super::server::Server;
 use super::session::Session;
-use crate::branch::ports::Ports;
+use super::{PRIVATE, lock};
+use crate::branch::ports::pool::Ports;
 use crate::branch::shortcut::Shortcut;
-use crate::branch::{BranchRequest, GUEST, HostAddress, PRIVATE, ROOT, SOCKET, alias_proxy, forwarder, lock, shortcut};
+use crate::branch::{BranchRequest, GUEST, HostAddress, ROOT, SOCKET, alias_proxy, forwarder, shortcut};
 use crate::drill::holder::room;
-use crate::line::{Holder, frames};
+use crate::line::holder::{Holder, frames};
 
 /// Takes orders until everything has expired, or SIGTERM comes. The kernel then ends the JVMs, and the engine removes the volume.
 pub async fn serve() -> io::Result<()> {
@@ -32,13 +33,13 @@ pub async fn serve() -> io::Result<()> {
     kbo_disk::system::allow_many_files();
     if let Ok(route) = std::env::var(forwarder::ROUTE) {
         return tokio::select! {
-            ended = forwarder::serve(&route) => ended,
+            ended = forwarder::server::serve(&route) => ended,
             _ = terminated.recv() => Ok(()),
         };
     }
     if let Ok(door) = std::env::var(alias_proxy::VARIABLE) {
         return tokio::select! {
-            ended = alias_proxy::serve(&door) => ended,
+            ended = alias_proxy::server::serve(&door) => ended,
             _ = terminated.recv() => Ok(()),
         };
     }

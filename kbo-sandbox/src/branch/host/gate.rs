@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
 
-use super::peer;
-use crate::branch::alias_proxy::{Alias, Passage, taken};
-use crate::branch::ports::{Offer, Port};
-use crate::branch::{cannot, lock};
+use super::{cannot, lock, peer};
+use crate::branch::alias_proxy::server::Passage;
+use crate::branch::alias_proxy::{Alias, taken};
+use crate::branch::ports::Offer;
+use crate::branch::ports::pool::Port;
 
 /// A port. It closes when this is dropped.
 pub(crate) struct Gate {

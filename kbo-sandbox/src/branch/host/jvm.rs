@@ -13,8 +13,8 @@ use std::time::Duration;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_kafka::settings::version::version_in;
 
-use super::unsynced;
-use crate::branch::{ROOT, cannot, lock, shortcut};
+use super::{cannot, lock, unsynced};
+use crate::branch::{ROOT, shortcut};
 use crate::drill::logs::last_errors;
 use crate::drill::setup::{FIND_JAVA, LOGGING, java_options};
 

@@ -1,5 +1,6 @@
 //! The program in the container that hosts branches.
 
+pub(crate) mod applications;
 pub(crate) mod daemon;
 pub(crate) mod deleted;
 pub(crate) mod gate;
@@ -11,3 +12,21 @@ pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod spares;
 pub(crate) mod unsynced;
+
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
+
+/// The folder that Kafka's user cannot enter.
+pub(super) const PRIVATE: &str = "/branches/private";
+
+fn cannot(doing: &str) -> impl Fn(std::io::Error) -> NodeError {
+    move |error| {
+        NodeError::new(
+            NodeErrorKind::Io,
+            format!("the container of the branches cannot {doing}: {error}"),
+        )
+    }
+}
+
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -14,12 +14,12 @@ use kbo_kafka::client::plain::Plain;
 use kbo_kafka::files::metadata;
 use kbo_transport::carriers::unique_tag;
 
-use super::deleted;
 use super::gate::Gate;
 use super::jvm::{Java, Jvm};
 use super::registry::Unpacked;
 use super::settings::{MIN_ISR, is_before_3_8};
-use crate::branch::{Adaptations, BranchRequest, Overruled, ROOT, cannot, lock};
+use super::{cannot, deleted, lock};
+use crate::branch::{Adaptations, BranchRequest, Overruled, ROOT};
 use crate::drill::setup::{Properties, text};
 
 /// Time between two questions to a Kafka that is about to give the right answer.
@@ -167,7 +167,8 @@ impl Server {
 
     #[cfg(test)]
     pub(crate) fn without_kafka() -> Self {
-        use crate::branch::ports::{Offer, Port};
+        use crate::branch::ports::Offer;
+        use crate::branch::ports::pool::Port;
         let address = (Ipv4Addr::LOCALHOST, 0).into();
         let mut port = Port::bind(
             Offer {

@@ -24,16 +24,20 @@ use super::registry::{Branch, Scratch, Unpacked};
 use super::server::{knows, prove};
 use super::settings::{self, Settings};
 use super::spares::Spares;
+use super::{PRIVATE, applications, cannot, lock};
 use crate::branch::allowed::OF_COORDINATORS;
-use crate::branch::forwarder::{Route, await_lifeline};
-use crate::branch::ports::{Offer, Shortage};
+use crate::branch::forwarder::Route;
+use crate::branch::forwarder::server::await_lifeline;
+use crate::branch::ports::Offer;
+use crate::branch::ports::pool::Shortage;
 use crate::branch::{
-    Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, PRIVATE, Purpose, ROOT,
-    TemplateInfo, allowed, applications, cannot, lock,
+    Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, Purpose, ROOT,
+    TemplateInfo, allowed,
 };
 use crate::drill::setup::Properties;
 use crate::drill::{holder, setup};
-use crate::line::{Holder, SILENCE, failed};
+use crate::line::holder::Holder;
+use crate::line::{SILENCE, failed};
 
 /// What one line holds. Dropping it gives that up.
 pub(crate) struct Session<'a> {

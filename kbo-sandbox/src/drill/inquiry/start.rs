@@ -36,7 +36,10 @@ impl Inquiry {
                 // After an instant backup the brokers recover every partition, here all on one disk.
                 let before = std::mem::replace(
                     &mut loaded,
-                    self.members.iter().map(|member| logs::loaded(&member.name)).sum(),
+                    self.members
+                        .iter()
+                        .map(|member| logs::of_nodes::loaded(&member.name))
+                        .sum(),
                 );
                 if looked.is_ok() || loaded == before {
                     return self.given_up(looked);
@@ -66,7 +69,7 @@ impl Inquiry {
     }
 
     fn given_up(&self, looked: Result<Vec<String>, String>) -> Result<Vec<String>, NodeError> {
-        let said = |member: &Member| Some(format!("{}: {}", member.name, logs::errors(&member.name)?));
+        let said = |member: &Member| Some(format!("{}: {}", member.name, logs::of_nodes::errors(&member.name)?));
         let errors: Vec<String> = self.members.iter().filter_map(said).collect();
         match looked {
             Ok(lacking) => Ok([lacking, errors].concat()),
