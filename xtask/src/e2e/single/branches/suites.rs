@@ -99,7 +99,8 @@ pub(super) fn testcontainers(scene: &mut Scene) -> Result<()> {
         .expect(0, &["image", "seeded", "--tag", &name])?
         .says("holds real records")?;
     copy(&project, "ImageTest.java")?;
-    run(&project, &[&format!("IMAGE={name}"), "mvn", "-B", "test"])?
+    let path = format!("PATH={}:/usr/bin", lab::toolchains()?.display());
+    run(&project, &[&path, &format!("IMAGE={name}"), "mvn", "-B", "test"])?
         .expect(0)?
         .says("Tests run: 1, Failures: 0")?;
     let versioned = format!("{name}:8.4.0");
