@@ -104,10 +104,10 @@ impl Faults {
         self
     }
 
-    /// Adds a fault before the next call of a method of a node, such as `snapshot` or `stop`.
+    /// Adds a fault before the next call of an operation on a node, by its name in [`Self::operations`], such as `stop`.
     #[must_use]
-    pub fn at(self, node: &str, method: &str, effect: Effect) -> Self {
-        self.inner().awaited.insert(format!("{node}: {method}"), effect);
+    pub fn at(self, node: &str, operation: &str, effect: Effect) -> Self {
+        self.inner().awaited.insert(format!("{node}: {operation}"), effect);
         self
     }
 

@@ -18,7 +18,7 @@ pub mod branch {
 }
 
 pub mod certs {
-    pub use crate::setup::certs::{Facts, Finding, RestartKind, Severity};
+    pub use crate::setup::certs::{Facts, RestartKind, Severity};
 }
 
 pub mod config {

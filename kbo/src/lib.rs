@@ -96,7 +96,7 @@
 //!
 //! | To | Call | Read |
 //! |---|---|---|
-//! | list, verify, export, import, copy, rotate and look into backups | [`Cluster::catalog`] | [`backups`] |
+//! | list, verify, export, import and look into backups | [`Cluster::catalog`] | [`backups`] |
 //! | prove that a backup starts and serves its records | [`Cluster::drill`] | [`drill`] |
 //! | start private Kafkas from a backup, or make an image of it | [`Cluster::branch`], [`Cluster::image`] | [`branch`] |
 //! | write a topic's records into a running cluster | [`Cluster::replay`] | [`replay`] |

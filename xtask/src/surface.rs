@@ -80,7 +80,7 @@ fn item(page: &str) -> Option<String> {
 fn members(page: &str) -> String {
     let own = values(page, "id").take_while(|id| !ENDS.iter().any(|end| id.starts_with(end)));
     let own = own.filter_map(|id| id.split_once('.'));
-    let own = own.filter(|(kind, name)| MEMBERS.contains(kind) && !name.contains('.'));
+    let own = own.filter(|(kind, name)| MEMBERS.contains(kind) && !name.contains(['.', '-']));
     let line = |(kind, name): (&str, &str)| format!("    {name}{}\n", if kind.ends_with("method") { "()" } else { "" });
     String::from_iter(BTreeSet::from_iter(own.map(line)))
 }
@@ -93,7 +93,7 @@ mod tests {
     fn an_item_has_its_own_members_and_not_those_of_traits() {
         assert_eq!(item("seed/struct.Seed.html").unwrap(), "kbo::seed::Seed (struct)");
         assert_eq!(item("index.html"), None);
-        let page = r#"<a id="structfield.port"><a id="method.open"><a id="variant.At.field.0">
+        let page = r#"<a id="structfield.port"><a id="method.open"><a id="method.open-1"><a id="variant.At.field.0">
             <h2 id="trait-implementations"><a id="method.clone">"#;
         assert_eq!(members(page), "    open()\n    port\n");
     }

@@ -1,7 +1,7 @@
 //! `kbo certs check`, `kbo certs make`, `kbo certs deploy`
 
-use kbo::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Make};
-use kbo::cli::certs::{Facts, Finding, RestartKind, Severity};
+use kbo::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Finding, Make};
+use kbo::cli::certs::{Facts, RestartKind, Severity};
 
 use super::{Context, Ended, Outcome};
 use crate::answer::Answer;

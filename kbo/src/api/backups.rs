@@ -17,4 +17,6 @@
 //! export, import, copies between the repositories, looks into topics and the upkeep of the repository work in this
 //! process, so a disk that hangs blocks it. The command line runs those in a process of their own.
 
+pub use kbo_core::ports::whole::VerifyReport;
+
 pub use crate::catalog::{BackupEvent, Backups, Contents, Listing, Verification, VerifyMode};

@@ -13,4 +13,4 @@
 //! [`Cluster::make_certs`]: crate::Cluster::make_certs
 //! [`Cluster::deploy_certs`]: crate::Cluster::deploy_certs
 
-pub use crate::setup::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Make, MakeReport};
+pub use crate::setup::certs::{CertsEvent, Check, CheckReport, Deploy, DeployReport, Finding, Make, MakeReport};

@@ -8,4 +8,4 @@
 //! # Ok(()) }
 //! ```
 
-pub use crate::monitoring::report::ProtectionReport;
+pub use crate::monitoring::report::{ProtectionReport, Verdict};

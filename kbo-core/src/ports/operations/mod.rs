@@ -5,13 +5,14 @@
 //! # Adding an operation
 //!
 //! 1. Its port in `kbo-core/src/ports/`: request, reply and method.
-//! 2. This file: a row under that port, like `serving`.
+//! 2. This file: a row under that port, like `serving`. If it has to mind the lease, also a method in `agent/session.rs`.
 //! 3. That port of `LocalNode` in `kbo-node/src/local/`: the work.
 //! 4. That port of the fakes in `kbo-testing/src/`, which the compiler lists. `FakeHost` does the work.
 //! 5. A test in `kbo-testing/src/conformance/`.
 //! 6. The list of tests in `kbo-testing/src/conformance/mod.rs`.
 //!
-//! As for any change of a message, the agent's `PROTOCOL` rises once between two releases.
+//! As for any change of a message, the agent's `PROTOCOL` rises once between two releases. The ports are public, so run
+//! `cargo xtask surface` too.
 //!
 //! # Rows
 //!
