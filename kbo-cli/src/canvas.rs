@@ -6,10 +6,11 @@
 //! after a resize.
 
 use std::io::{Write, stderr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::termios::tcgetwinsize;
 
 /// Interval between redraws.
@@ -44,7 +45,7 @@ static CANVAS: Mutex<Canvas> = Mutex::new(Canvas {
 static IS_USED: AtomicBool = AtomicBool::new(false);
 
 fn canvas() -> MutexGuard<'static, Canvas> {
-    CANVAS.lock().unwrap_or_else(PoisonError::into_inner)
+    CANVAS.lock()
 }
 
 /// Starts drawing a picture. Standard error must be a terminal.

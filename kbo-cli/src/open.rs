@@ -1,11 +1,10 @@
 //! Opens clusters for the command line: this program itself serves as agent, prompts for passphrases, and shows
 //! events.
 
-use std::sync::{Mutex, PoisonError};
-
 use kbo::cli::types::Monitor;
 use kbo::types::Config;
 use kbo::{Cancel, Event, Kbo, Recovery};
+use parking_lot::Mutex;
 
 use crate::args::Global;
 use crate::progress::Progress;
@@ -21,9 +20,7 @@ pub(crate) fn kbo(config: Config, global: &Global, progress: &Progress, cancel: 
         .passphrases(passphrases::asking(global.passphrases.as_deref()))
         .cancel(cancel)
         .on_event(move |event| match event {
-            Event::Query(title) => {
-                *query.lock().unwrap_or_else(PoisonError::into_inner) = title.map(|title| progress.task(title, 0))
-            }
+            Event::Query(title) => *query.lock() = title.map(|title| progress.task(title, 0)),
             event => show(event, &progress, quiet),
         })
 }

@@ -114,22 +114,27 @@ pub fn with_commas(number: u64) -> String {
     }
 }
 
+const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+/// The binary unit that suits a size, in bytes and by name.
+pub fn unit_of(bytes: u64) -> (u64, &'static str) {
+    let index = (bytes.checked_ilog(1024).unwrap_or(0) as usize).min(UNITS.len() - 1);
+    (1 << (10 * index), UNITS[index])
+}
+
 /// Formats a size in binary units with one decimal, such as `1.5 GiB`.
 pub fn human(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut unit = 0;
-    let mut scaled = bytes;
-    let mut rest = 0;
-    while scaled >= 1024 && unit + 1 < UNITS.len() {
-        rest = scaled % 1024;
-        scaled /= 1024;
-        unit += 1;
+    match unit_of(bytes) {
+        (1, name) => format!("{bytes} {name}"),
+        (unit, name) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
     }
-    if unit == 0 {
-        format!("{bytes} B")
-    } else {
-        format!("{scaled}.{} {}", rest * 10 / 1024, UNITS[unit])
-    }
+}
+
+/// Reads a whole number with one of these units, each of which is 1024 times the one before it. The first is a byte.
+pub(crate) fn size(text: &str, units: [&str; 5]) -> Option<u64> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let index = units.iter().position(|unit| *unit == &text[digits.len()..])?;
+    digits.trim().parse::<u64>().ok()?.checked_mul(1 << (10 * index))
 }
 
 /// Quotes a word for a shell, so that a printed command can be copied.

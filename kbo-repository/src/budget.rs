@@ -2,8 +2,9 @@
 //! turns. Three hardly ever wait.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// No further chunk is admitted from so many bytes on. It is more than one chunk, so a single slow node holds up nobody.
 const LIMIT: usize = 10 << 20;
@@ -45,7 +46,7 @@ impl Budget {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until there is room. The caller holds no other reservation.
@@ -61,8 +62,7 @@ impl Budget {
                 .held
                 .front()
                 .map_or(Duration::ZERO, |(_, _, since)| since.elapsed());
-            let woken = self.changed.wait_timeout(state, self.patience.saturating_sub(oldest));
-            (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait_for(&mut state, self.patience.saturating_sub(oldest));
             state.held.retain(|(_, _, since)| since.elapsed() < self.patience);
         }
         state.turn += 1;

@@ -8,14 +8,15 @@
 //! The lock of an unfinished backup names it, so that a sweep can find what dead runs have left.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::{SignedDuration, Timestamp};
 use kbo_core::manifest::Sha256;
 use kbo_disk::system::{is_running, pid_space};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::Kind;
@@ -68,7 +69,7 @@ pub(crate) struct Claim {
 static HELD: Mutex<BTreeSet<Sha256>> = Mutex::new(BTreeSet::new());
 
 fn held() -> MutexGuard<'static, BTreeSet<Sha256>> {
-    HELD.lock().unwrap_or_else(PoisonError::into_inner)
+    HELD.lock()
 }
 
 impl Lock {
@@ -277,7 +278,7 @@ impl Drop for Guard {
 }
 
 fn current(id: &Mutex<Written>) -> MutexGuard<'_, Written> {
-    id.lock().unwrap_or_else(PoisonError::into_inner)
+    id.lock()
 }
 
 /// Writes a lock file. It is registered as held before anybody can read it.

@@ -2,13 +2,14 @@
 
 use std::collections::HashSet;
 use std::io::{ErrorKind, Read};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use kbo_archive::format::chunk::CutKey;
 use kbo_core::manifest::Sha256;
 use kbo_core::secret::Secret;
 use kbo_core::text::counted;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -404,11 +405,11 @@ impl Repository {
     }
 
     pub(crate) fn index(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     fn index_mut(&self) -> RwLockWriteGuard<'_, Index> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 
     /// Writes a file of the index, which names packs and what is in them.
@@ -434,7 +435,7 @@ impl Repository {
                 Err(error) => failure = error,
             }
         }
-        let mut failed = self.failed_packs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.failed_packs.lock();
         failed.extend(places.iter().map(|(pack, _)| pack.id));
         self.cache.distrust();
         Err(failure)
@@ -442,7 +443,7 @@ impl Repository {
 
     /// The packs from which this process could not get a blob.
     pub(crate) fn failed_packs(&self) -> Vec<Sha256> {
-        let failed = self.failed_packs.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = self.failed_packs.lock();
         failed.iter().copied().collect()
     }
 

@@ -5,8 +5,8 @@ mod selection;
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -22,6 +22,7 @@ use kbo_core::ports::stream::ByteSource;
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
 use kbo_core::run::report::Requests;
 use kbo_core::secret::Secret;
+use parking_lot::Mutex;
 
 use crate::backend::append_only::{AppendOnly, refused};
 use crate::backend::{self, Backend, Kind};
@@ -151,7 +152,7 @@ impl Store {
 
     fn unlocked(&self, needs_index: bool) -> Result<Arc<Repository>, Error> {
         let shared = &self.shared;
-        let mut opened = shared.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = shared.opened.lock();
         let repository = match opened.clone() {
             Some(repository) => repository,
             None => {

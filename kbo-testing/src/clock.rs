@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use kbo_core::ports::clock::Clock;
+use parking_lot::{Mutex, MutexGuard};
 
 /// 2026-11-22T03:00:00Z, a typical time for backups.
 const START: i64 = 1_795_316_400;
@@ -161,7 +162,7 @@ impl FakeClock {
     }
 
     fn hands(&self) -> MutexGuard<'_, Hands> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Time since the clock was created.

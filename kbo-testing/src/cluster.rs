@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::SignedDuration;
@@ -15,6 +15,7 @@ use kbo_core::plan::{Mode, Prior};
 use kbo_core::ports::deadlines::DeadlineNode;
 use kbo_core::ports::node::{BrokerState, ContainerState, LinkProbe, NodeTransport, Owner};
 use kbo_core::run::cancel::Cancel;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
 use super::clock::FakeClock;
@@ -152,7 +153,7 @@ impl FakeCluster {
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
         let now = self.clock.elapsed();
-        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut world = self.world.lock();
         if world.settles_at <= now {
             world.nodes.values_mut().for_each(|node| node.settle(now));
             let next = world.nodes.values().filter_map(|node| Some(node.stopping?.until)).min();

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::NodeErrorKind;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::FakeClock;
@@ -153,7 +154,7 @@ impl Faults {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     pub(super) async fn begin(&self, who: &str, what: &str) -> Result<Ticket, NodeErrorKind> {

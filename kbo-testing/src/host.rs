@@ -4,8 +4,8 @@ mod container;
 mod swap;
 mod topics;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,6 +19,7 @@ use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use parking_lot::MutexGuard;
 
 use super::clock::breathe;
 use super::cluster::{FakeCluster, World};

@@ -1,9 +1,10 @@
 //! A monitor that records events.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kbo_core::ports::monitor::{Monitor, MonitorEvent};
 use kbo_core::run::machine::Phase;
+use parking_lot::Mutex;
 
 /// Records every event. Clones share the record.
 #[derive(Debug, Clone, Default)]
@@ -12,7 +13,7 @@ pub struct Recorder(Arc<Mutex<Vec<MonitorEvent>>>);
 impl Recorder {
     /// All events so far, in order.
     pub fn events(&self) -> Vec<MonitorEvent> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// The phases that were entered, in order.
@@ -36,6 +37,6 @@ impl Recorder {
 
 impl Monitor for Recorder {
     fn event(&self, event: MonitorEvent) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+        self.0.lock().push(event);
     }
 }

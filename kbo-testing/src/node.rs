@@ -2,7 +2,7 @@
 
 mod session;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use kbo_core::ports::listener::ListenerFacts;
 use kbo_core::ports::node::*;
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::ports::stream::{ByteSink, ByteSource};
+use parking_lot::{Mutex, MutexGuard};
 
 use self::session::Session;
 use super::clock::breathe;
@@ -67,7 +68,7 @@ impl FakeNode {
     }
 
     fn session(&self) -> MutexGuard<'_, Session> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.session.lock()
     }
 
     /// Fails if another owner holds the node. Called before every change; `run` is the run that makes it, if any.

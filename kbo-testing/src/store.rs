@@ -4,7 +4,7 @@ mod control;
 mod lock;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use kbo_core::ports::node::NodeErrorKind;
 use kbo_core::ports::store::{ArchiveWriter, BackupStore, BackupWriter, Listed, Pin, Place, Space, StoreError, Stored};
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
 use kbo_core::run::journal::Entry;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::control::JournalState;
 pub use self::control::Unreadable;
@@ -198,7 +199,7 @@ impl MemoryStore {
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.lock()
     }
 
     async fn begin_operation(&self, what: &'static str) -> Result<Option<Ticket>, StoreError> {

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use kbo_core::ids::{ClusterName, RunId};
@@ -12,6 +12,7 @@ use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::StoreError;
 use kbo_core::run::journal::{Entry, Head};
 use kbo_disk::tree::optional;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -151,7 +152,7 @@ impl Lines {
 
     /// Appends a line after the last complete one. A partial line, left by a crash or a full disk, is truncated first.
     fn append(&self, line: &[u8]) -> Result<(), StoreError> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         let whole = whole_length(&file).map_err(failed("read", &self.path))?;
         file.set_len(whole)
             .and_then(|()| file.write_all_at(line, whole))

@@ -18,7 +18,6 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -28,6 +27,7 @@ use kbo_core::ids::ClusterName;
 use kbo_core::ports::store::{LockOwner, StoreError, StoreLock};
 use kbo_disk::system;
 use kbo_disk::system::is_running;
+use parking_lot::Mutex;
 
 use super::durable::{blocking, format, io, open_or_create};
 use super::layout::Layout;
@@ -154,7 +154,7 @@ fn try_lock(file: &File, path: &Path, cluster: &ClusterName) -> Result<(), Store
 impl DirLock {
     /// Release this one first: taking the first file requires it too.
     fn take_changes(&self) -> Option<File> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.changes.lock().take()
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, thread};
 
 use kbo_core::backups::health::{Check, Verdict};
@@ -14,6 +14,7 @@ use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
 use kbo_core::text::{clip, counted, one_line};
 use kbo_disk::error::Error;
+use parking_lot::Mutex;
 
 use super::archives::Archives;
 use super::document::{self, MANIFEST, PIN, PIN_TEMP, SUMS};
@@ -276,10 +277,7 @@ fn verify_archives(
                 ok: findings.is_empty(),
                 findings,
             };
-            verdicts
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(index, ((verdict, is_whole), walked.replicas));
+            verdicts.lock().insert(index, ((verdict, is_whole), walked.replicas));
         }
     };
     let workers = thread::available_parallelism()
@@ -291,7 +289,7 @@ fn verify_archives(
         }
         work();
     });
-    let verdicts = verdicts.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let verdicts = verdicts.into_inner();
     let (read, replicas): (Vec<_>, Vec<_>) = verdicts.into_values().unzip();
     let nodes = archives.iter().map(|archive| &archive.node);
     let differences = deep::differing(nodes.zip(replicas));

@@ -6,7 +6,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use kbo_core::ids::BackupId;
@@ -15,6 +15,7 @@ use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Store
 use kbo_core::ports::whole::checksums;
 use kbo_core::text::counted;
 use kbo_disk::hash::HashStream;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::archive::FileWriter;
 use super::document::{self, MANIFEST, MANIFEST_TEMP, PIN, PIN_TEMP, SUMS, archive_name_problem};
@@ -114,7 +115,7 @@ pub(super) fn begin(
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         // Each change of the state is a single assignment, so a panic elsewhere leaves it consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records that an archive is complete and synced.

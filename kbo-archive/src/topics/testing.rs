@@ -140,11 +140,5 @@ pub fn state(offset: i64, epoch: i16, status: u8, topics: &[&str]) -> Vec<u8> {
 }
 
 pub fn varint(number: usize) -> Vec<u8> {
-    let (mut rest, mut bytes) = (number << 1, vec![]);
-    while rest > 0x7f {
-        bytes.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
-    bytes
+    kbo_kafka::files::encoding::zigzag(number as i64)
 }

@@ -92,21 +92,9 @@ fn mentions(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Splits a call into words as a shell does. `None` for an unclosed quote.
+/// The words of a call, up to its first redirection or pipe. `None` for an unclosed quote.
 pub(super) fn words(call: &str) -> Option<Vec<String>> {
-    let call = call.split(['>', '|', ';', '&']).next().unwrap_or(call);
-    let mut words = vec![String::new()];
-    let mut quote = None;
-    for c in call.trim().chars() {
-        match quote {
-            Some(mark) if c == mark => quote = None,
-            None if c == '"' || c == '\'' => quote = Some(c),
-            None if c == ' ' => words.push(String::new()),
-            _ => words.last_mut()?.push(c),
-        }
-    }
-    words.retain(|word| !word.is_empty());
-    quote.is_none().then_some(words)
+    shlex::split(call.split(['>', '|', ';', '&']).next().unwrap_or(call))
 }
 
 pub(super) fn complaint(call: &str) -> Option<String> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use kbo::branch::{Branch, Branching, Imaging};
 use kbo::seed::Capture;
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::drill::watcher;
@@ -132,9 +133,15 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
         Ok(folder) => command.env("KBO_STATE_DIR", folder.path()),
         Err(_) => command.env_remove("KBO_STATE_DIR"),
     };
+    let endpoints = &branch.info().endpoints;
+    let state_dir = state.as_ref().ok().map(|folder| folder.path().to_string_lossy());
     let mut child = command
         .args(arguments)
-        .env("KAFKA_BOOTSTRAP_SERVERS", branch.address())
+        .envs(endpoints.iter().rev().map(|one| (one.service.variable(), &one.address)))
+        .env(
+            "KBO_BRANCH",
+            json!({ "name": branch.info().name, "endpoints": endpoints, "state_dir": state_dir }).to_string(),
+        )
         .spawn()?;
     loop {
         let heard = tokio::select! {

@@ -1,11 +1,10 @@
 //! `kbo drill`
 
-use std::sync::{Mutex, PoisonError};
-
 use kbo::Wanted;
 use kbo::drill::{Drill, DrillEvent, Drilled};
 use kbo::hooks::{Job, RunKind};
 use kbo::types::Dataset;
+use parking_lot::Mutex;
 
 use super::{Context, Ended, Error, Outcome, show};
 use crate::answer::Answer;
@@ -56,7 +55,7 @@ async fn rehearse(context: &Context, args: &DrillArgs) -> Result<Drilled, Error>
 pub(super) fn watcher(progress: &Progress, backup: &str) -> impl Fn(DrillEvent<'_>) + Sync + use<> {
     let (progress, backup, task) = (progress.clone(), backup.to_owned(), Mutex::new(None));
     move |event: DrillEvent<'_>| {
-        let mut task = task.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = task.lock();
         match event {
             DrillEvent::Step { title, bytes } => {
                 // The step before has to end first.

@@ -1,13 +1,12 @@
 //! `kbo show`, and what the commands for backups share.
 
-use std::sync::{Mutex, PoisonError};
-
 use kbo::backups::{BackupEvent, Backups};
 use kbo::cli::backups::RehearsalRecord;
 use kbo::cli::text::{counted, human, one_line, some_of};
 use kbo::cli::types::{Belonging, FenceProof, FileKind, FileRecord, Place};
 use kbo::types::{Listed, Manifest, NodeName, Pin};
 use kbo::{Backup, Wanted};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{Context, Ended, Error, Outcome};
@@ -21,7 +20,7 @@ impl Context {
         let (progress, quiet, json) = (self.progress.clone(), self.global.quiet, self.global.json);
         let tasks = Mutex::new(vec![]);
         self.cluster.catalog().on_event(move |event| {
-            let tasks = || tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let tasks = || tasks.lock();
             match event {
                 BackupEvent::Begin(title, bytes) => tasks().push(progress.task(title, bytes)),
                 BackupEvent::Title(title) => tasks().last().iter().for_each(|task| task.is_now(title.to_owned())),

@@ -1,7 +1,7 @@
 //! Queries the cluster for the top of the menu, in the background. Results are shown as they arrive.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kbo::cli::status::{Cause, role_of};
@@ -9,6 +9,7 @@ use kbo::discovery::{Choice, Located, locate};
 use kbo::schedule::Schedules;
 use kbo::types::Config;
 use kbo::{Kbo, Passphrases};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -96,7 +97,7 @@ impl Look {
     }
 
     fn lock(&self) -> MutexGuard<'_, Overview> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     fn ask_nodes(&mut self, runtime: &Handle, config: &Config, passphrases: &Passphrases) {
@@ -117,7 +118,7 @@ impl Look {
         for (number, member) in config.cluster.members().enumerate() {
             let (cluster, name, seen) = (cluster.clone(), member.name().clone(), Arc::clone(&self.seen));
             self.tasks.push(runtime.spawn(async move {
-                let lock = || seen.lock().unwrap_or_else(PoisonError::into_inner);
+                let lock = || seen.lock();
                 let show = |answer| {
                     if let Some(node) = lock().nodes.get_mut(number) {
                         node.seen = answer;
@@ -143,7 +144,7 @@ impl Look {
         // Calling systemd takes a moment.
         self.tasks.push(runtime.spawn_blocking(move || {
             let times = Schedules::of(file).next_backups(&cluster);
-            seen.lock().unwrap_or_else(PoisonError::into_inner).next = match times.iter().flatten().min() {
+            seen.lock().next = match times.iter().flatten().min() {
                 Some(at) => NextBackup::At(*at),
                 None if times.is_empty() => NextBackup::NoSchedule,
                 None => NextBackup::Unknown,
@@ -156,7 +157,7 @@ impl Look {
         let kbo = Kbo::new(config.clone()).program_is_this().store_alone();
         let seen = Arc::clone(&self.seen);
         self.tasks.push(runtime.spawn(async move {
-            let lock = || seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let lock = || seen.lock();
             let question = Box::pin(async { kbo.open().await?.store_status().await });
             let read = answer_to(question, |why| lock().store = StoreOverview::Unknown(why)).await;
             let mut seen = lock();

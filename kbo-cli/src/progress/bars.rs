@@ -174,21 +174,12 @@ fn part(done: u64, total: u64) -> String {
 
 /// Formats bytes in the unit that suits `whole`, with one decimal below 100.
 fn part_of(bytes: u64, whole: u64, has_unit: bool) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let (mut scale, mut unit) = (1, 0);
-    while whole / scale >= 1024 && unit + 1 < UNITS.len() {
-        scale *= 1024;
-        unit += 1;
-    }
+    let (scale, unit) = kbo::cli::text::unit_of(whole);
     let number = match (bytes / scale, scale) {
         (count, 1) | (count @ 100.., _) => count.to_string(),
         (count, scale) => format!("{count}.{}", bytes % scale * 10 / scale),
     };
-    if has_unit {
-        format!("{number} {}", UNITS[unit])
-    } else {
-        number
-    }
+    if has_unit { format!("{number} {unit}") } else { number }
 }
 
 /// `0:42`, `12:03`, `1:02:03`.

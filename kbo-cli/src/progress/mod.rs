@@ -5,13 +5,14 @@ mod story;
 mod waits;
 
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use kbo::cli::text::one_line;
 use kbo::cli::types::Monitor;
 use kbo::types::MonitorEvent;
+use parking_lot::{Mutex, MutexGuard};
 use story::RunProgress;
 
 use crate::paint::{self, Span, Tone, fitted, painted};
@@ -152,7 +153,7 @@ impl Progress {
 }
 
 fn lock(story: &Mutex<RunProgress>) -> MutexGuard<'_, RunProgress> {
-    story.lock().unwrap_or_else(PoisonError::into_inner)
+    story.lock()
 }
 
 /// Work outside a run. Dropping it ends its display.

@@ -7,7 +7,7 @@ mod existing;
 mod pod;
 mod ports;
 mod redact;
-mod service;
+pub mod service;
 mod volumes;
 
 use std::collections::BTreeMap;

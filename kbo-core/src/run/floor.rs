@@ -55,7 +55,6 @@ impl FromStr for FreeFloor {
 
     /// Parses `5%`, `1GiB` (also KiB, MiB, TiB) or a number of bytes.
     fn from_str(text: &str) -> Result<Self, NoFloor> {
-        const UNITS: [(&str, u32); 4] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)];
         let text = text.trim();
         if let Some(percent) = text.strip_suffix('%') {
             let percent: u8 = percent.trim().parse().map_err(|_| NoFloor)?;
@@ -65,12 +64,8 @@ impl FromStr for FreeFloor {
                 Err(NoFloor)
             };
         }
-        let unit = UNITS
-            .iter()
-            .find_map(|(unit, bits)| Some((text.strip_suffix(unit)?, *bits)));
-        let (number, bits) = unit.unwrap_or((text, 0));
-        let number: u64 = number.trim().parse().map_err(|_| NoFloor)?;
-        number.checked_mul(1 << bits).map(FreeFloor::Bytes).ok_or(NoFloor)
+        let bytes = crate::text::size(text, ["", "KiB", "MiB", "GiB", "TiB"]);
+        bytes.map(FreeFloor::Bytes).ok_or(NoFloor)
     }
 }
 

@@ -208,12 +208,7 @@ impl Bytes {
     }
 
     fn compact(&mut self, length: usize) {
-        let mut rest = length + 1;
-        while rest >= 0x80 {
-            self.raw(&[(rest & 0x7f) as u8 | 0x80]);
-            rest >>= 7;
-        }
-        self.raw(&[rest as u8]);
+        self.raw(&crate::files::encoding::unsigned(length as u64 + 1));
     }
 
     pub fn string(&mut self, text: Option<&str>) {

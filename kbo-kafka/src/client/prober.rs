@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::ids::ClusterId;
@@ -11,6 +11,7 @@ use kbo_core::ports::monitor::LISTENER_DETAILS;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
+use parking_lot::Mutex;
 
 use super::connection::{Attempt, ClientError};
 use super::credentials::{Credentials, Login};
@@ -285,7 +286,7 @@ impl Prober {
     }
 
     pub(super) fn put_remembered_first(&self, side: Side, target: &mut Target) {
-        let answered = self.answered.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered = self.answered.0.lock();
         if let Some(remembered) = answered.get(&side)
             && let Some(position) = target.candidates.iter().position(|candidate| candidate == remembered)
         {
@@ -294,7 +295,7 @@ impl Prober {
     }
 
     fn remember(&self, side: Side, host: &str, port: u16) {
-        let mut answered = self.answered.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answered = self.answered.0.lock();
         answered.insert(side, (host.to_owned(), port));
     }
 }

@@ -4,9 +4,8 @@
 //! to have. So a response of a few bytes could request hundreds of GB and abort the process. That must not happen on a
 //! node during a restart, whatever is listening on the port. Therefore the few fields that kbo needs are decoded here.
 
-/// Why a response is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Malformed(pub(crate) &'static str);
+use crate::files::encoding::read_unsigned;
+pub(crate) use crate::files::metadata::records::Malformed;
 
 /// The remaining bytes of a response. Memory is never allocated based on an announced length alone.
 pub(crate) struct Reader<'a> {
@@ -56,15 +55,8 @@ impl<'a> Reader<'a> {
     }
 
     fn uvarint(&mut self) -> Result<u32, Malformed> {
-        let mut value = 0_u64;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return u32::try_from(value).map_err(|_| Malformed("a length is out of range"));
-            }
-        }
-        Err(Malformed("a length is out of range"))
+        let number = read_unsigned(5, || self.array().map(u8::from_be_bytes))?;
+        (number.and_then(|number| u32::try_from(number).ok())).ok_or(Malformed("a length is out of range"))
     }
 
     /// Reads a length; `None` for null.

@@ -1,9 +1,23 @@
-//! Writes Kafka's numbers, texts and record batches.
+//! Kafka's numbers of variable length, and the writing of its texts and record batches.
 
 use super::segment::HEADER;
 
 /// The key and the value of a record.
 pub(crate) type Pair<'a> = [Option<&'a [u8]>; 2];
+
+/// Reads a number of at most `most` bytes; `None` if it is longer.
+#[inline]
+pub(crate) fn read_unsigned<E>(most: u32, mut next: impl FnMut() -> Result<u8, E>) -> Result<Option<u64>, E> {
+    let mut number = 0;
+    for shift in (0..most).map(|index| 7 * index) {
+        let byte = next()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return Ok(Some(number));
+        }
+    }
+    Ok(None)
+}
 
 pub(crate) fn unsigned(mut rest: u64) -> Vec<u8> {
     let mut bytes = vec![];
@@ -15,7 +29,7 @@ pub(crate) fn unsigned(mut rest: u64) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn zigzag(number: i64) -> Vec<u8> {
+pub fn zigzag(number: i64) -> Vec<u8> {
     unsigned(((number << 1) ^ (number >> 63)).cast_unsigned())
 }
 

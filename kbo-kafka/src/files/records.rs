@@ -6,6 +6,7 @@ use kbo_core::topics::Codec;
 use kbo_disk::error::Error;
 
 use super::codec;
+use super::encoding::read_unsigned;
 use super::metadata::{Malformed, Reader};
 use super::segment::{CODEC, HEADER, Header, Keep, LOG_APPEND_TIME, RecordBatch, Verifier};
 
@@ -157,21 +158,14 @@ fn time(timestamp: i64) -> Option<i64> {
 
 /// The length before a record: a ZigZag number of up to five bytes.
 fn length(input: &mut dyn BufRead) -> Result<u64, Failure> {
-    let mut number = 0_u64;
-    for shift in (0..35).step_by(7) {
-        let mut byte = [0];
-        input.read_exact(&mut byte)?;
-        number |= u64::from(byte[0] & 0x7f) << shift;
-        if byte[0] & 0x80 == 0 {
-            let length = (number >> 1, number & 1);
-            return match length {
-                (length, 0) if length <= Keep::MOST as u64 => Ok(length),
-                (_, 0) => Err(Malformed("a record is larger than 256 MiB").into()),
-                _ => Err(Malformed("a record has an impossible length").into()),
-            };
-        }
+    let mut byte = [0];
+    let number = read_unsigned(5, || input.read_exact(&mut byte).map(|()| byte[0]))?;
+    match number.map(|number| (number >> 1, number & 1)) {
+        Some((length, 0)) if length <= Keep::MOST as u64 => Ok(length),
+        Some((_, 0)) => Err(Malformed("a record is larger than 256 MiB").into()),
+        Some(_) => Err(Malformed("a record has an impossible length").into()),
+        None => Err(Malformed("a number is too long").into()),
     }
-    Err(Malformed("a number is too long").into())
 }
 
 fn parse<'a>(header: &Header, bytes: &'a [u8]) -> Result<Entry<'a>, Malformed> {

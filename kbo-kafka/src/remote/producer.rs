@@ -2,11 +2,11 @@
 
 mod batches;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::topics::Codec;
+use parking_lot::Mutex;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
@@ -159,7 +159,7 @@ impl Producer {
     /// Sends what is due, and returns what became of the records of one batch, if there is news. Does not wait.
     pub fn deliveries(&mut self) -> Vec<Delivery> {
         self.inner.poll(Duration::ZERO);
-        let mut reports = std::mem::take(&mut *lock(&self.inner.context().deliveries));
+        let mut reports = std::mem::take(&mut *self.inner.context().deliveries.lock());
         self.under_way -= reports.len();
         for (_, partition, offset) in &reports {
             self.has_failed |= offset.is_err();
@@ -213,7 +213,7 @@ impl Producer {
             Some(RDKafkaErrorCode::TopicAuthorizationFailed) => "give the principal WRITE on the topic",
             _ => {
                 let fatal = self.inner.client().fatal_error().map(|(_, why)| why);
-                if let Some(why) = fatal.or_else(|| lock(&self.inner.context().complaint).clone()) {
+                if let Some(why) = fatal.or_else(|| self.inner.context().complaint.lock().clone()) {
                     text = format!("{text}: {why}");
                 }
                 "check that the brokers run, and that as many replicas are in sync as min.insync.replicas requires"
@@ -242,7 +242,7 @@ impl ClientContext for Reports {
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!("librdkafka: {reason}");
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
-            *lock(&self.complaint) = Some(reason.to_owned());
+            *self.complaint.lock() = Some(reason.to_owned());
         }
     }
 }
@@ -251,13 +251,9 @@ impl ProducerContext for Reports {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
-        lock(&self.deliveries).push(match result {
+        self.deliveries.lock().push(match result {
             Ok(message) => (number, message.partition(), Ok(message.offset())),
             Err((error, message)) => (number, message.partition(), Err(error.clone())),
         });
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

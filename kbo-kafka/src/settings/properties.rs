@@ -55,7 +55,7 @@ impl FromIterator<(String, String)> for SecretProperties {
 
 impl std::fmt::Debug for SecretProperties {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Quiet({} properties)", self.0.len())
+        write!(f, "SecretProperties({})", self.0.len())
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 /// Maximum size in bytes of a properties file, secret or script. Normal ones have a few KiB.
@@ -85,8 +86,8 @@ impl EngineFiles {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Inner> {
+        self.inner.lock()
     }
 }
 

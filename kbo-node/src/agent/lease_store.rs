@@ -13,7 +13,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kbo_core::agent::{LeaseName, LeaseStore, PendingUndo, State};
@@ -22,6 +21,7 @@ use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_transport::agent::spec::NodeSpec;
 use kbo_transport::carriers::docker::inside::LEASES;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::data::work;
 use crate::data::work::Place;
@@ -114,7 +114,7 @@ impl DiskLeaseStore {
     }
 
     fn aliases(&self) -> MutexGuard<'_, BTreeMap<Key, (PathBuf, String)>> {
-        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aliases.lock()
     }
 
     fn path(&self, slip: &LeaseName, state: &str) -> PathBuf {

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::frames::{FrameSink, FrameSource, Incoming, progress, send_reply};
 use super::lease_store::{DiskLeaseStore, new_holder};
-use crate::local::{Engine, EngineSocket, Freezing, LocalNode};
+use crate::local::{EngineSocket, Freezing, LocalNode, Runtime};
 
 /// A client that can be heard is never quiet for so long.
 const PROMPT: Duration = Duration::from_secs(15);
@@ -35,7 +35,7 @@ pub struct AgentLimits {
     /// Timeouts of the operations, with and without a client.
     pub times: AgentTimes,
     /// Replaces the engine behind the socket that the client specifies.
-    pub engine: Option<Arc<dyn Engine>>,
+    pub engine: Option<Arc<dyn Runtime>>,
     /// The mechanism that freezes containers.
     pub freezing: Freezing,
 }

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kbo_core::inventory::DirSpec;
 use kbo_disk::renames;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::work::Place;
 use super::{previous_name, work};
@@ -22,7 +22,7 @@ const PREFIX: &str = ".kbo-of-";
 /// The shelter of each directory that has one. An agent serves one node, and chooses before its first operation.
 fn chosen() -> MutexGuard<'static, BTreeMap<PathBuf, PathBuf>> {
     static CHOSEN: Mutex<BTreeMap<PathBuf, PathBuf>> = Mutex::new(BTreeMap::new());
-    CHOSEN.lock().unwrap_or_else(PoisonError::into_inner)
+    CHOSEN.lock()
 }
 
 pub(super) fn of(live: &Path) -> Option<PathBuf> {

@@ -53,7 +53,7 @@ impl LocalNode {
             return version_in(&words.join(" "));
         }
         // The engine starts two programs for this.
-        let lines = self.engine.command_lines(&self.spec.container).await;
+        let lines = self.runtime.command_lines(&self.spec.container).await;
         let lines = lines.inspect_err(|error| tracing::debug!(%error, "Kafka's version is unknown"));
         lines.ok()?.iter().find_map(|line| version_in(line))
     }
@@ -93,7 +93,7 @@ impl LocalNode {
     pub(super) async fn file(&self, entrance: Option<Member>, path: &str) -> Option<Vec<u8>> {
         match entrance.map(|entrance| entrance.file(path)) {
             Some(Ok(file)) => file,
-            _ => self.engine.file(&self.spec.container, path).await,
+            _ => self.runtime.file(&self.spec.container, path).await,
         }
     }
 

@@ -10,7 +10,7 @@ pub mod runner;
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,8 +31,9 @@ use kbo_core::ports::node::{
 use kbo_kafka::client::prober::Answered;
 use kbo_transport::agent::spec::{NodeSpec, ProgressSink};
 use kbo_transport::systemd::systemctl::Systemctl;
+use parking_lot::Mutex;
 use runner::container::Container;
-pub use runner::engine::{Engine, Inspected};
+pub use runner::engine::{ContainerEngine, Inspected, Runtime};
 pub use runner::engine_socket::EngineSocket;
 use runner::pod::Pod;
 use runner::processes::Processes;
@@ -59,7 +60,7 @@ const UNIT_STARTS: Duration = Duration::from_secs(120);
 /// lease.
 pub struct LocalNode {
     spec: NodeSpec,
-    engine: Arc<dyn Engine>,
+    runtime: Arc<dyn Runtime>,
     /// The same as `engine`, if the node is a service.
     service: Option<Arc<Service>>,
     /// The same as `engine`, if the node is a pod.
@@ -102,14 +103,14 @@ impl LocalNode {
             .then(|| Pod::of(&spec, cue.clone()))
             .flatten()
             .map(Arc::new);
-        let engine: Arc<dyn Engine> = match (&service, &pod) {
+        let runtime: Arc<dyn Runtime> = match (&service, &pod) {
             (Some(service), _) => service.clone(),
             (_, Some(pod)) => pod.clone(),
             _ => Arc::new(EngineSocket::new(&spec.engine_socket)),
         };
         Self {
             spec,
-            engine,
+            runtime,
             service,
             pod,
             systemctl: Systemctl::default(),
@@ -145,13 +146,13 @@ impl LocalNode {
             run: run.clone(),
             bytes: report.bytes.clone(),
         };
-        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(size);
+        *self.snapshot.lock() = Some(size);
     }
 
     /// Replaces the engine.
     #[must_use]
-    pub fn with_engine(mut self, engine: Arc<dyn Engine>) -> Self {
-        self.engine = engine;
+    pub fn with_engine(mut self, engine: Arc<dyn Runtime>) -> Self {
+        self.runtime = engine;
         self
     }
 
@@ -172,7 +173,7 @@ impl LocalNode {
     }
 
     async fn inspect_named(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
-        let mut found = self.engine.inspect(container).await?;
+        let mut found = self.runtime.inspect(container).await?;
         // A helper container mounts the volume itself. From anywhere else, the volume's folder is empty while the
         // container is stopped.
         let mounts = found.iter_mut().flat_map(|container| &mut container.facts.mounts);
@@ -223,7 +224,7 @@ impl LocalNode {
     async fn keep_asking(&self) -> Infallible {
         loop {
             tokio::time::sleep(ASKED_AGAIN).await;
-            if let Err(error) = self.engine.ask_again(&self.spec.container).await {
+            if let Err(error) = self.runtime.ask_again(&self.spec.container).await {
                 tracing::debug!("{error}");
             }
         }
@@ -233,7 +234,7 @@ impl LocalNode {
     async fn stop_running(&self, id: &str, timeout: Duration) -> Result<(), NodeError> {
         let stop = async {
             match &self.spec.unit {
-                None => self.engine.stop(&self.spec.container, timeout).await,
+                None => self.runtime.stop(&self.spec.container, timeout).await,
                 Some(unit) => self.stop_unit(unit, timeout).await,
             }
         };
@@ -381,13 +382,13 @@ impl NodeContainer for LocalNode {
                 Ok(StartOutcome::Started)
             }
             None if state == ContainerState::Missing => Err(self.missing()),
-            None => self.engine.start(&self.spec.container).await,
+            None => self.runtime.start(&self.spec.container).await,
         }
     }
 
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError> {
         let container = Container {
-            engine: &*self.engine,
+            engine: self.runtime.containers()?,
             name: &self.spec.container,
         };
         container.ask(request).await
@@ -395,7 +396,7 @@ impl NodeContainer for LocalNode {
 
     async fn probe(&self, request: &ProbeRequest) -> Result<Probe, NodeError> {
         if request.asks_for_work {
-            let used = self.engine.processor_time(&self.spec.container).await;
+            let used = self.runtime.processor_time(&self.spec.container).await;
             return Ok(used.map_or(Probe::Running, Probe::HasWorked));
         }
         self.readiness().await

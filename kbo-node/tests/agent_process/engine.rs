@@ -9,7 +9,7 @@ use kbo_core::ports::node::{
     ContainerFacts, ContainerState, EngineFacts, Incarnation, NodeError, NodeErrorKind, StartOutcome,
 };
 use kbo_kafka::files::rules::CLEAN_SHUTDOWN;
-use kbo_node::local::{Engine, Inspected};
+use kbo_node::local::{ContainerEngine, Inspected, Runtime};
 
 /// The names in a folder; none where there is no such folder.
 pub(crate) fn left(dir: &Path) -> Vec<String> {
@@ -55,7 +55,7 @@ impl FileEngine {
 }
 
 #[async_trait]
-impl Engine for FileEngine {
+impl Runtime for FileEngine {
     async fn facts(&self) -> Result<EngineFacts, NodeError> {
         Ok(EngineFacts {
             version: "file".to_owned(),
@@ -111,36 +111,7 @@ impl Engine for FileEngine {
         Ok(None)
     }
 
-    async fn image(&self, _image: &str) -> Result<Option<serde_json::Value>, NodeError> {
-        Ok(None)
-    }
-
-    async fn pull(&self, _image: &str) -> Result<(), NodeError> {
-        Err(NodeError::new(NodeErrorKind::Engine, "there is no registry"))
-    }
-
-    async fn create(&self, _container: &str, _body: &serde_json::Value) -> Result<(), NodeError> {
-        Err(NodeError::new(
-            NodeErrorKind::Engine,
-            "its only container cannot be changed",
-        ))
-    }
-
-    async fn rename(&self, _from: &str, _to: &str) -> Result<(), NodeError> {
-        Err(NodeError::new(
-            NodeErrorKind::Engine,
-            "its only container cannot be changed",
-        ))
-    }
-
-    async fn remove(&self, _container: &str) -> Result<(), NodeError> {
-        Err(NodeError::new(
-            NodeErrorKind::Engine,
-            "its only container cannot be changed",
-        ))
-    }
-
-    async fn run_once(&self, _container: &str, _body: &serde_json::Value) -> Result<(i64, String), NodeError> {
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
         Err(NodeError::new(
             NodeErrorKind::Engine,
             "its only container cannot be changed",

@@ -34,7 +34,7 @@ use kbo_core::ports::node::{
 use kbo_kafka::client::tls::KafkaAccess;
 use kbo_node::agent::serve::AgentLimits;
 use kbo_node::agent::stdio::serve_stdio;
-use kbo_node::local::{Engine, EngineSocket, serve_switch};
+use kbo_node::local::{EngineSocket, Runtime, serve_switch};
 use kbo_transport::agent::RemoteNode;
 use kbo_transport::agent::spec::NodeSpec;
 use kbo_transport::carriers::process::ChildCarrier;
@@ -84,7 +84,7 @@ async fn agent(dir: Option<&Path>) -> Result<(), NodeError> {
         settle: Duration::from_millis(100),
         ..UndoLimits::default()
     };
-    let engine = dir.map(|dir| -> Arc<dyn Engine> {
+    let engine = dir.map(|dir| -> Arc<dyn Runtime> {
         std::fs::write(dir.join("agent.pid"), std::process::id().to_string()).unwrap();
         Arc::new(FileEngine::new(dir))
     });

@@ -14,7 +14,7 @@ mod wire;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use ahead::Ahead;
@@ -29,6 +29,7 @@ use object_store::path::Path as Object;
 use object_store::{
     ClientOptions, GetOptions, GetRange, HeaderMap, HeaderValue, ObjectStore, PutMode, PutPayload, RetryConfig,
 };
+use parking_lot::Mutex;
 use problem::Problem;
 use role::Role;
 use tokio::runtime::{Builder, Runtime};
@@ -171,7 +172,7 @@ impl Bucket {
     }
 
     fn connected(&self) -> io::Result<Arc<Connected>> {
-        let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connected = self.connected.lock();
         if let Some(connected) = &*connected {
             return Ok(Arc::clone(connected));
         }

@@ -4,10 +4,10 @@
 //! read as they are now. With many backups the same holds for a folder, and the catalog passes the snapshots on to the next command.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use kbo_core::manifest::{Manifest, Sha256};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::backend::Kind;
 use crate::catalog::backups;
@@ -43,7 +43,7 @@ struct State {
 
 impl Remembered {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn keep_lost(&self, lost: &Lost) {

@@ -14,11 +14,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use kbo_core::manifest::Sha256;
 use kbo_disk::{atomic, regular};
+use parking_lot::RwLock;
 
 use crate::backend::{Entry, Kind};
 use crate::error::Error;
@@ -123,7 +123,7 @@ impl Cache {
 
     /// The sealed bytes of a blob, if a prune has a copy of its pack.
     pub(crate) fn blob(&self, pack: Sha256, blob: &Blob) -> Option<Vec<u8>> {
-        let path = self.path(self.packs.read().unwrap_or_else(PoisonError::into_inner).get(&pack)?)?;
+        let path = self.path(self.packs.read().get(&pack)?)?;
         let mut sealed = vec![0; blob.length as usize];
         regular::open(&path)
             .ok()?
@@ -173,7 +173,7 @@ impl Repository {
             }
             Ok((*id, name))
         })?;
-        let in_use = || cache.packs.write().unwrap_or_else(PoisonError::into_inner);
+        let in_use = || cache.packs.write();
         in_use().extend(copies.into_iter().flatten());
         let walked = walk();
         in_use().clear();

@@ -5,7 +5,7 @@
 //! again as soon as a later one has stored its chunks again, and no backup or copy builds on such a pack.
 
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use kbo_core::backups::health::{Check, Health, Verdict};
 use kbo_core::ids::BackupId;
@@ -170,7 +170,7 @@ impl Store {
         verdict: Verdict,
     ) -> Result<(), StoreError> {
         // The nodes of a restore meet the same pack at the same time.
-        let _alone = repository.recording.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = repository.recording.lock();
         let backup = find(repository, self.cluster(), id)?;
         let verdict = match (verdict.check, &verdict.finding) {
             (Check::Bytes, Some(_)) => self.traced(repository, &backup, verdict)?,

@@ -6,10 +6,11 @@
 //! Verifications do not come by here. They ask the bucket each time.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kbo_core::manifest::Sha256;
+use parking_lot::Mutex;
 
 use super::output::is_usual;
 use super::shared_downloads::{Member, SharedDownloads};
@@ -195,11 +196,7 @@ impl<'a> Reader<'a> {
             .skip(known)
             .map(|id| self.place(*id))
             .collect();
-        let mut state = repository
-            .downloads
-            .state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut state = repository.downloads.state.lock();
         places.truncate(state.room_for(&places).max(least));
         let new = state.add(places.iter().flatten().copied());
         self.expected.extend(places.into_iter().map(|place| {

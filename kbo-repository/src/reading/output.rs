@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::MutexGuard;
 
 use bytes::Bytes;
 use kbo_archive::format::chunked::{Chunk, Writer};
 use kbo_archive::format::repack::{Assembler, Item};
 use kbo_core::manifest::Sha256;
 use kbo_disk::hash;
+use parking_lot::MutexGuard;
 
 use super::downloads::Reader;
 use crate::backend::Kind;
@@ -67,10 +67,7 @@ impl<'a> Lookahead<'a> {
 
     /// See [`Output::expect`].
     pub(crate) fn expect(&mut self, coming: &[Sha256]) {
-        self.turn = self
-            .turn
-            .take()
-            .or_else(|| self.repository.reading_ahead.try_lock().ok());
+        self.turn = self.turn.take().or_else(|| self.repository.reading_ahead.try_lock());
         if self.turn.is_none() || !self.ahead.is_empty() || coming.len() < 2 {
             return;
         }

@@ -5,10 +5,10 @@
 //! Where all nodes have the same partitions, the waits cost nothing: a restore takes as long as its slowest node in any case.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kbo_core::manifest::Sha256;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Chunks that are remembered of each reader. Whoever is further behind downloads for itself.
 const TRAIL: usize = 512;
@@ -69,7 +69,7 @@ impl SharedDownloads {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -110,8 +110,7 @@ impl Member<'_> {
             && let Some(left) = self.convoy.patience.checked_sub(begun.elapsed())
         {
             state.readers.entry(self.number).or_default().leaders.clear();
-            let woken = self.convoy.changed.wait_timeout(state, time.min(left));
-            (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+            self.convoy.changed.wait_for(&mut state, time.min(left));
         }
     }
 

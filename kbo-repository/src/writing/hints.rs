@@ -6,13 +6,14 @@
 mod notes;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use kbo_archive::format::chunk::has_batches;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{ArchiveRecord, Sha256};
 use kbo_core::ports::stream::{HINTED_FILES, HINTS, Query, Response};
+use parking_lot::Mutex;
 
 pub(crate) use self::notes::Notes;
 use crate::catalog::backups;
@@ -80,7 +81,7 @@ impl Parent {
         let has_it = |backup: &Backup| {
             backups::manifest(&self.repository, backup).is_ok_and(|manifest| manifest.archives.iter().any(is_it))
         };
-        let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut candidates = self.candidates.lock();
         // The other nodes were restored from the same one, and need not search again.
         let backup = candidates.iter().rposition(has_it).map(|at| candidates.remove(at));
         candidates.extend(backup.clone());
@@ -231,7 +232,7 @@ impl Hints {
 
     /// Answers [`Query::Hints`](kbo_core::ports::stream::Query::Hints). Blocks.
     pub(crate) fn of(&self, paths: &[String]) -> Vec<Vec<u32>> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let of_one = |path: &String| {
             // A partition may have moved to another log dir.
             let mut names = path.rsplit('/');

@@ -5,7 +5,6 @@
 //! of its own failures.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::Scope;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use kbo_archive::format::chunked::{Chunk, is_common};
 use kbo_disk::Error as ArchiveError;
 use kbo_disk::hash::portion;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::saver::Saver;
 use crate::budget::Budget;
@@ -77,7 +77,7 @@ impl<'a, 'e> Intake<'a, 'e> {
     }
 
     fn queue(&self) -> MutexGuard<'a, Waiting> {
-        self.saver.queue.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.saver.queue.waiting.lock()
     }
 
     /// Takes a chunk that was sent, or only named. Returns the failures so far, which may be of earlier chunks.

@@ -4,14 +4,15 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kbo_archive::format::chunked::{Chunk, check_each};
 use kbo_core::manifest::Sha256;
 use kbo_disk::Error as ArchiveError;
 use kbo_disk::hash::Hasher;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::intake::Queue;
 use super::uploads::Uploads;
@@ -75,7 +76,7 @@ impl Saver {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // If a thread has panicked, its archive is incomplete and the backup is not committed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn packing(&self, kind: BlobKind) -> MutexGuard<'_, Packing> {
@@ -83,7 +84,7 @@ impl Saver {
             BlobKind::Data => &self.data,
             BlobKind::Tree => &self.trees,
         };
-        packing.lock().unwrap_or_else(PoisonError::into_inner)
+        packing.lock()
     }
 
     /// Whether an intact pack already contains the blob.
@@ -131,8 +132,8 @@ impl Saver {
     /// Compares frames with the names of their chunks.
     pub(crate) fn check(&self, frames: &[(Chunk, &[u8])]) -> Vec<Result<(), ArchiveError>> {
         check_each(frames, |pieces| match self.data.try_lock() {
-            Ok(mut packing) => packing.hash_beside(pieces),
-            Err(_) => Hasher::update_each(pieces),
+            Some(mut packing) => packing.hash_beside(pieces),
+            None => Hasher::update_each(pieces),
         })
     }
 

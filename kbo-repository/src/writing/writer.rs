@@ -1,7 +1,7 @@
 //! A backup being written into a repository.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,6 +10,7 @@ use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{BackupKind, Manifest};
 use kbo_core::ports::store::{ArchiveWriter, BackupWriter, Pin, StoreError, Stored};
 use kbo_core::text::counted;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::hints::{Hints, Notes, Parent};
 use super::saver::Saver;
@@ -124,7 +125,7 @@ impl Writer {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn refused(&self, why: impl Into<String>) -> StoreError {

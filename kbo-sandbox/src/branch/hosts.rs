@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::alias_proxy::AliasProxy;
+use super::alias::FixedAddress;
 use super::owner::LABEL;
 use super::ports::QUIET;
 use super::shortcut::Shortcut;
@@ -260,9 +260,9 @@ impl Host {
     }
 
     async fn make_reachable(&mut self, hosts: &Hosts, info: &BranchInfo) -> Result<(), NodeError> {
-        for door in self.ask::<Vec<AliasProxy>>(Order::AliasProxies).await? {
+        for proxy in self.ask::<Vec<FixedAddress>>(Order::FixedAddresses).await? {
             hosts
-                .open_door(&self.container, &door, self.interface, &self.program)
+                .open_address(&self.container, &proxy, self.interface, &self.program)
                 .await?;
         }
         self.ask::<()>(Order::AwaitProxies).await?;

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::hosts::is_running;
 use super::network::PROBE;
-use super::{Host, Hosts, IMAGE_DATA, IMAGE_PORT, Order, ROOT, forwarder};
+use super::{Host, Hosts, IMAGE_DATA, IMAGE_PORT, Order, ROOT, proxy};
 use crate::drill::logs::last_errors;
 
 /// Time for the engine to copy the records.
@@ -95,7 +95,7 @@ impl Hosts {
             }
         }
         for one in &all {
-            let host = one.labels[forwarder::LABEL].as_str();
+            let host = one.labels[proxy::LABEL].as_str();
             if host.is_some_and(|host| all.iter().all(|other| other.id != host)) {
                 self.engine.remove(&one.id).await;
             }

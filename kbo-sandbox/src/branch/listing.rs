@@ -67,14 +67,11 @@ impl Hosts {
         let (hosts, mut left) = (self.all(owners).await?, vec![]);
         let list = self.list_all(&hosts).await;
         for host in &hosts {
-            // A door would keep the host's volume.
-            let doors = containers::list(
-                &self.engine.docker,
-                &[format!("{}={}", super::forwarder::LABEL, host.id)],
-            )
-            .await;
-            for door in doors.unwrap_or_default() {
-                self.engine.remove(&door.id).await;
+            // A proxy would keep the host's volume.
+            let proxies =
+                containers::list(&self.engine.docker, &[format!("{}={}", super::proxy::LABEL, host.id)]).await;
+            for proxy in proxies.unwrap_or_default() {
+                self.engine.remove(&proxy.id).await;
             }
             if !self.engine.remove(&host.id).await {
                 left.push(name(host));

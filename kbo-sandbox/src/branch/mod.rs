@@ -11,8 +11,8 @@
 //! |---|---|---|
 //! | `hosts`, `network` | on the central machine | finds or creates the host, and chooses how clients reach it |
 //! | `owner`, `listing` | on the central machine | whose a host is; lists and removes branches |
-//! | `rota`, `forwarder` | on the central machine | supply a host with ports; a forwarder is a container of its own |
-//! | `alias_proxy` | on both sides | a container that gives one branch a fixed address |
+//! | `rota` | on the central machine | supplies a host with ports |
+//! | `proxy`, `alias` | on both sides | a container that publishes further ports, or gives one branch a fixed address |
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
@@ -21,10 +21,9 @@
 //! | `applications`, `deleted` | in the host | empties Connect's configurations, and warns of what is not isolated; frees the space of deleted topics |
 
 mod adaptations;
-mod alias_proxy;
+mod alias;
 mod allowed;
 mod connect;
-mod forwarder;
 #[cfg(target_os = "linux")]
 mod host;
 mod hosts;
@@ -33,6 +32,7 @@ mod listing;
 mod network;
 mod owner;
 mod ports;
+mod proxy;
 mod rota;
 mod shortcut;
 
@@ -43,7 +43,7 @@ use std::time::Duration;
 pub use adaptations::Adaptations;
 #[cfg(target_os = "linux")]
 use adaptations::Overruled;
-pub use alias_proxy::Alias;
+pub use alias::Alias;
 pub use allowed::objection;
 pub use connect::is_record_of_connect;
 #[cfg(target_os = "linux")]
@@ -81,6 +81,9 @@ pub struct BranchInfo {
     /// Its second address, for clients in containers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alias: Option<Alias>,
+    /// All that it offers, and where. For each service, the first is the one for the caller.
+    #[serde(default)]
+    pub endpoints: Vec<Endpoint>,
     /// The cluster of its backup.
     pub cluster: ClusterName,
     /// Its backup.
@@ -100,6 +103,35 @@ pub struct BranchInfo {
     /// The ids of the users of this machine whose clients it has not let in.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub turned_away: Vec<u32>,
+}
+
+/// An address at which a branch offers something.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// What answers there.
+    pub service: Service,
+    /// As clients of that service take it.
+    pub address: String,
+    /// The engine's network that has this address; `None` for the loopback interface.
+    pub network: Option<String>,
+}
+
+/// What a branch offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Service {
+    /// Its broker.
+    Kafka,
+}
+
+impl Service {
+    /// The variable in which the command of a branch gets the address.
+    pub fn variable(self) -> &'static str {
+        match self {
+            Self::Kafka => "KAFKA_BOOTSTRAP_SERVERS",
+        }
+    }
 }
 
 impl BranchInfo {
@@ -197,7 +229,7 @@ pub struct HostAddress {
 #[derive(Serialize, Deserialize)]
 enum Demand {
     Ports(usize),
-    Forwarder(forwarder::Route),
+    Forwarder(proxy::Route),
 }
 
 /// What the host is told, besides unpacking. A later kbo gives `Hello`, `List`, `Remove` and `Reset` to the hosts of this one.
@@ -221,9 +253,9 @@ pub enum Order {
     Supply(Vec<ports::Offer>),
     /// Start a branch, or tell that there was no port for it.
     Start(BranchRequest, HostAddress),
-    /// Tell the doors that the line's branch needs.
-    AliasProxies,
-    /// Wait until they listen.
+    /// Tell the fixed addresses that the line's branch needs.
+    FixedAddresses,
+    /// Wait until their proxies listen.
     AwaitProxies,
     /// Let the line's branch outlive the line.
     Detach,

@@ -2,7 +2,7 @@
 //!
 //! So a port listens for some time before a branch gets it, and whoever connects meanwhile *knocks*. A port that a client may know is given
 //! out only after [`QUIET`] without a knock, and only after all others. The central machine supplies the ports: it draws them from its
-//! `rota`, or starts a `forwarder` if the engine has to forward them.
+//! `rota`, or starts a `proxy` if the engine has to forward them.
 
 #[cfg(target_os = "linux")]
 pub(crate) mod pool;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kbo_core::backups::retention::Condition;
 use kbo_core::container::Body;
@@ -21,12 +21,13 @@ use kbo_core::ports::store::{Pin, StoreError, StoreLock};
 use kbo_core::run::cancel::Urgency;
 use kbo_core::run::machine::Operation;
 use kbo_core::run::report::{Outcome, Report, not_back};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::deploying;
 use super::link::Link;
 use super::scenario::{Job, StoreFault};
-use super::stage::{Centre, Side, Stage, locked};
+use super::stage::{Centre, Side, Stage};
 use crate::{Effect, FakeCluster, Faults, MemoryStore, Moment};
 
 /// The result of a command.
@@ -86,37 +87,37 @@ pub(super) struct Screen(Mutex<Vec<(String, bool)>>, Mutex<Vec<NodeName>>);
 impl Screen {
     /// Those that need attention.
     pub(super) fn lines(&self) -> Vec<String> {
-        let lines = locked(&self.0).clone().into_iter();
+        let lines = self.0.lock().clone().into_iter();
         lines
             .filter_map(|(line, attention)| attention.then_some(line))
             .collect()
     }
 
     pub(super) fn warns(&self, text: &str) -> bool {
-        locked(&self.0).iter().any(|(line, _)| line.contains(text))
+        self.0.lock().iter().any(|(line, _)| line.contains(text))
     }
 
     /// The nodes that were down, and that a restore has announced to start for the sake of those that it stops.
     pub(super) fn revived(&self) -> Vec<NodeName> {
-        locked(&self.1).clone()
+        self.1.lock().clone()
     }
 
     pub(super) fn clear(&self) {
-        locked(&self.1).clear();
-        locked(&self.0).clear();
+        self.1.lock().clear();
+        self.0.lock().clear();
     }
 }
 
 impl Monitor for Screen {
     fn event(&self, event: MonitorEvent) {
         match event {
-            MonitorEvent::Warning { message, attention } => locked(&self.0).push((message, attention)),
+            MonitorEvent::Warning { message, attention } => self.0.lock().push((message, attention)),
             MonitorEvent::Begun(plan) if plan.operation == Operation::Restore => {
                 let nodes = |is_meant: fn(&&Step) -> bool| plan.steps().filter(is_meant).filter_map(Step::node);
                 let stopped = Vec::from_iter(nodes(|step| matches!(step, Step::Stop { .. })));
                 let started = nodes(|step| matches!(step, Step::Start { .. }));
                 let revived = started.filter(|node| !stopped.is_empty() && !stopped.contains(node));
-                locked(&self.1).extend(revived.cloned());
+                self.1.lock().extend(revived.cloned());
             }
             _ => {}
         }

@@ -4,9 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::FakeClock;
 
@@ -37,7 +39,7 @@ pub(super) struct Tasks(Arc<Mutex<Inbox>>);
 
 impl Tasks {
     fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts a task.
@@ -198,8 +200,9 @@ impl Executor {
 mod tests {
     use std::time::Duration;
 
-    use super::*;
     use kbo_core::ports::clock::Clock;
+
+    use super::*;
 
     fn order_of(seed: u64) -> (Vec<u32>, Duration) {
         let clock = FakeClock::driven();
@@ -210,12 +213,12 @@ mod tests {
             let (clock, told) = (clock.clone(), Arc::clone(&told));
             tasks.spawn(number, async move {
                 clock.sleep(Duration::from_secs(10 * u64::from(number % 2))).await;
-                told.lock().unwrap().push(number);
+                told.lock().push(number);
             });
         }
         tasks.kill(5);
-        executor.run(|| told.lock().unwrap().len() == 5).unwrap();
-        let told = told.lock().unwrap().clone();
+        executor.run(|| told.lock().len() == 5).unwrap();
+        let told = told.lock().clone();
         (told, clock.elapsed())
     }
 

@@ -3,14 +3,15 @@
 use std::any::Any;
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kbo_core::agent::{Agent, AgentTimes, Leases, Standing};
 use kbo_core::ids::NodeName;
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::shelf::MemoryLeaseStore;
@@ -74,10 +75,7 @@ impl Wire {
     }
 
     fn keep(&self, answer: impl Any + Send) {
-        self.lost
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::new(answer));
+        self.lost.lock().push(Box::new(answer));
     }
 }
 

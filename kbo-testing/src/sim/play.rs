@@ -1,6 +1,6 @@
 //! Plays a scenario, and minimises one that fails.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kbo_core::backups::retention::{Policies, Policy};
@@ -10,6 +10,7 @@ use kbo_core::ports::node::ContainerState;
 use kbo_core::run::cancel::Cancel;
 use kbo_core::run::machine::Operation;
 use kbo_core::run::report::Outcome;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::centre::{self, Ended};
@@ -98,11 +99,11 @@ fn played(scenario: &Scenario, is_told: bool) -> Played {
         } else {
             drive(&of, &acts).await
         };
-        *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(end);
+        *told.lock() = Some(end);
     });
-    let is_over = || ended.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+    let is_over = || ended.lock().is_some();
     let ran = executor.run(is_over);
-    let end = ended.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let end = ended.lock().take();
     let broken = ran.and(end.unwrap_or(Ok(()))).err();
     Played {
         broken,

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use kbo_core::planted::{self, Planted};
+use parking_lot::Mutex;
 
 use super::play::{breaks, play, shrink};
 use super::scenario::Scenario;
@@ -52,7 +52,7 @@ pub fn search(
 ) -> Vec<FailingSeed> {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new(BTreeSet::new());
-    let found = || all.lock().unwrap_or_else(PoisonError::into_inner);
+    let found = || all.lock();
     let work = || {
         planted::plant(fault);
         // A seed that has been taken is played to its end, so none below a failing one is left out.

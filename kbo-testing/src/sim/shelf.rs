@@ -1,11 +1,12 @@
 //! Leases on a disk that survives its node's agents.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use kbo_core::agent::{LeaseName, LeaseStore, PendingUndo, State};
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::FakeCluster;
 
@@ -25,7 +26,7 @@ pub(super) struct Board(Arc<Mutex<BTreeMap<LeaseName, Lying>>>);
 
 impl Board {
     fn lying(&self) -> MutexGuard<'_, BTreeMap<LeaseName, Lying>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The leases on the disk, without notes.
@@ -53,7 +54,7 @@ impl Seat {
             .iter()
             .filter(|(slip, _)| slip.state == State::Undoing)
         {
-            let duty = lying.content.lock().unwrap_or_else(PoisonError::into_inner);
+            let duty = lying.content.lock();
             match slip.holder == self.holder {
                 true => has_seized = true,
                 false => {
@@ -126,7 +127,7 @@ impl LeaseStore for MemoryLeaseStore {
     fn append(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<(), NodeError> {
         self.room()?;
         if let Some((content, _)) = self.mine.get(&slip.run) {
-            *content.lock().unwrap_or_else(PoisonError::into_inner) = Some(duty.clone());
+            *content.lock() = Some(duty.clone());
         }
         Ok(())
     }
@@ -142,7 +143,7 @@ impl LeaseStore for MemoryLeaseStore {
 
     fn read(&self, slip: &LeaseName) -> Result<Option<PendingUndo>, NodeError> {
         match self.board.lying().get(slip) {
-            Some(lying) => Ok(lying.content.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+            Some(lying) => Ok(lying.content.lock().clone()),
             None => Err(NodeError::new(NodeErrorKind::Io, "the lease is gone")),
         }
     }

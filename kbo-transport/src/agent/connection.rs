@@ -1,11 +1,12 @@
 //! A connection to one agent: the handshake, then frames.
 
 use std::any::Any;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kbo_core::agent::Standing;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_disk::hash;
 use kbo_disk::hash::Hasher;
+use parking_lot::Mutex;
 
 /// How a program for macOS begins.
 const MACH_O: &[u8] = b"\xcf\xfa\xed\xfe";
@@ -72,7 +72,7 @@ impl HashedBinary {
             changed: (meta.ctime(), meta.ctime_nsec()),
         };
         // Locked while hashing, so that concurrent callers wait for the first digest instead of calculating their own.
-        let mut hashed = HASHED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashed = HASHED.lock();
         if let Some((_, binary)) = hashed.iter().find(|(known, _)| *known == version) {
             return Ok(binary.clone());
         }

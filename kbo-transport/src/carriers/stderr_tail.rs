@@ -1,7 +1,9 @@
 //! Keeps the agent's output on standard error, for the error message if the agent dies.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Number of bytes that are kept. The end matters most, and nobody reads more than a screenful.
 const KEPT: usize = 4096;
@@ -14,7 +16,7 @@ pub struct StderrTail {
 
 impl StderrTail {
     fn ring(&self) -> MutexGuard<'_, VecDeque<u8>> {
-        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock()
     }
 
     /// Appends output and drops the oldest bytes beyond the limit.

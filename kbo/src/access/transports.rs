@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kbo_core::config::{Access, Config, Ssh};
@@ -20,6 +20,7 @@ use kbo_transport::carriers::docker::{DockerCarrier, DockerSettings};
 use kbo_transport::carriers::kubernetes::PodCarrier;
 use kbo_transport::carriers::ssh::{Identity, SshCarrier, SshSettings};
 use kbo_transport::kubernetes::Kubectl;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::passphrases::Passphrases;
@@ -226,14 +227,14 @@ impl NodeMonitor {
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.warnings.lock())
     }
 }
 
 impl Monitor for NodeMonitor {
     fn event(&self, event: MonitorEvent) {
         if let MonitorEvent::Warning { message, .. } = &event {
-            let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut warnings = self.warnings.lock();
             warnings.push(message.clone());
             warnings.truncate(WARNINGS);
         }

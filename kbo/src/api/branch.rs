@@ -11,4 +11,6 @@
 //! [`Cluster::branch`](crate::Cluster::branch) takes options, and [`Cluster::image`](crate::Cluster::image) puts the same node
 //! into a container image.
 
+pub use kbo_sandbox::branch::{Endpoint, Service};
+
 pub use crate::sandboxes::branch::{Branch, BranchInfo, Branching, Image, Imaging};

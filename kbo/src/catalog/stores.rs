@@ -3,8 +3,8 @@
 use std::cmp::Ordering as Order;
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use kbo_archive::store::{DirStore, ProcessStore, Served};
@@ -22,6 +22,7 @@ use kbo_core::ports::stream::{ByteSource, StreamError};
 use kbo_core::ports::whole::{Depth, VerifyProgress, VerifyReport};
 use kbo_core::run::cancel::Urgency;
 use kbo_core::run::report::{Requests, chain};
+use parking_lot::{Mutex, MutexGuard};
 
 /// One of the stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -238,11 +239,11 @@ impl Stores {
     }
 
     fn newest(&self) -> MutexGuard<'_, Option<(BackupId, u64)>> {
-        self.shared.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.newest.lock()
     }
 
     fn sources(&self) -> MutexGuard<'_, HashMap<BackupId, StoreKind>> {
-        self.shared.sources.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.sources.lock()
     }
 
     /// The store for new backups.

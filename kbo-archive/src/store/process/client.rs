@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use kbo_core::ports::data::reuse::Selection;
 use kbo_core::ports::store::{BackupStore, BackupWriter, Listed, Pin, Space, StoreError};
 use kbo_core::ports::stream::ByteSource;
 use kbo_core::run::cancel::{Cancel, Urgency};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
 use tokio::process::{Child, Command};
@@ -280,7 +281,7 @@ pub(super) struct Window {
 impl Window {
     /// Returns why the archive cannot be written. Only the first call returns it.
     pub(super) fn failure(&self) -> Option<StoreError> {
-        locked(&self.failed).take().map(|failure| failure.0)
+        self.failed.lock().take().map(|failure| failure.0)
     }
 }
 
@@ -302,10 +303,6 @@ struct State {
     gone: Mutex<Option<Gone>>,
     child: Mutex<Option<Child>>,
     tasks: Mutex<Vec<AbortHandle>>,
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Settings of glibc's allocator for the process. Each archive has a thread, whose own arena would keep the most that it has ever held.
@@ -365,7 +362,7 @@ impl Connection {
         let (out, frames) = unbounded_channel();
         let sending = tokio::spawn(send_all(frames, input)).abort_handle();
         let receiving = tokio::spawn(Arc::clone(&state).receive_all(output)).abort_handle();
-        *locked(&state.tasks) = vec![sending, receiving];
+        *state.tasks.lock() = vec![sending, receiving];
         Ok(Arc::new(Self {
             out,
             last: AtomicU64::new(0),
@@ -396,11 +393,11 @@ impl Connection {
         {
             // Closing the connection drops all waiting calls. The check under this lock keeps later calls from waiting
             // forever.
-            let gone = locked(&self.state.gone);
+            let gone = self.state.gone.lock();
             if let Some(gone) = &*gone {
                 return Err(self.state.error(gone));
             }
-            locked(&self.state.waiting).insert(number, tell);
+            self.state.waiting.lock().insert(number, tell);
         }
         let _ = self.out.send(frame);
         self.within(patience, action, answer).await?.map_err(|_| self.gone())
@@ -445,21 +442,21 @@ impl Connection {
             room: Arc::new(Semaphore::new(WINDOW)),
             failed: Mutex::default(),
         });
-        let gone = locked(&self.state.gone);
+        let gone = self.state.gone.lock();
         if gone.is_some() {
             window.room.close();
         }
-        locked(&self.state.windows).insert(archive, Arc::clone(&window));
+        self.state.windows.lock().insert(archive, Arc::clone(&window));
         window
     }
 
     pub(super) fn forget_window(&self, archive: u64) {
-        locked(&self.state.windows).remove(&archive);
+        self.state.windows.lock().remove(&archive);
     }
 
     /// The error for calls after the connection has ended.
     pub(super) fn gone(&self) -> StoreError {
-        let gone = locked(&self.state.gone).clone();
+        let gone = self.state.gone.lock().clone();
         self.state
             .error(&gone.unwrap_or_else(|| Gone::Ended("it does not respond".to_owned())))
     }
@@ -502,19 +499,19 @@ impl State {
     fn take(&self, frame: Frame) {
         match frame.kind {
             Kind::Answer | Kind::Data => {
-                if let Some(waiting) = locked(&self.waiting).remove(&frame.number) {
+                if let Some(waiting) = self.waiting.lock().remove(&frame.number) {
                     let _ = waiting.send(frame);
                 }
             }
             Kind::Credit => {
-                let window = locked(&self.windows).get(&frame.number).cloned();
+                let window = self.windows.lock().get(&frame.number).cloned();
                 if let (Some(window), Ok(bytes)) = (window, <[u8; 4]>::try_from(&frame.body[..])) {
                     window.room.add_permits(u32::from_be_bytes(bytes) as usize);
                 }
             }
             Kind::Broken => {
-                if let Some(window) = locked(&self.windows).get(&frame.number) {
-                    *locked(&window.failed) = serde_json::from_slice(&frame.body).ok();
+                if let Some(window) = self.windows.lock().get(&frame.number) {
+                    *window.failed.lock() = serde_json::from_slice(&frame.body).ok();
                     window.room.close();
                 }
             }
@@ -525,21 +522,21 @@ impl State {
     /// Abandons the process: kills it without waiting for its end, which may take days.
     fn end(&self, why: Gone) {
         {
-            let mut gone = locked(&self.gone);
+            let mut gone = self.gone.lock();
             if gone.is_some() {
                 return;
             }
             *gone = Some(why);
-            locked(&self.waiting).clear();
-            for window in locked(&self.windows).values() {
+            self.waiting.lock().clear();
+            for window in self.windows.lock().values() {
                 window.room.close();
             }
         }
         // The runtime reaps the dropped child when it ends, or init does.
-        if let Some(mut child) = locked(&self.child).take() {
+        if let Some(mut child) = self.child.lock().take() {
             let _ = child.start_kill();
         }
-        for task in locked(&self.tasks).drain(..) {
+        for task in self.tasks.lock().drain(..) {
             task.abort();
         }
     }

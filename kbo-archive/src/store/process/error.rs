@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use jiff::Timestamp;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::ports::store::{LockOwner, StoreError};
 use kbo_core::ports::stream::StreamError;
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A [`StoreError`] in serialised form.
@@ -131,7 +131,7 @@ fn from_cause<'de, D: Deserializer<'de>>(from: D) -> Result<io::Error, D::Error>
 fn one_of_few<'de, D: Deserializer<'de>>(from: D) -> Result<Action, D::Error> {
     static KNOWN: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let action = String::deserialize(from)?;
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = KNOWN.lock();
     if let Some(known) = known.get(action.as_str()) {
         return Ok(known);
     }

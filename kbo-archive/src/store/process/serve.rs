@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kbo_core::config::repository::Repository;
@@ -13,10 +13,10 @@ use kbo_core::ports::control::Control;
 use kbo_core::ports::journal::Journal;
 use kbo_core::ports::store::{ArchiveWriter, StoreError, StoreLock, Stored};
 use kbo_core::ports::stream::{ByteSource, Query, StreamError};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::client::locked;
 use super::error::WireError;
 use super::wire::{Call, CreateReply, FinishReply, Frame, JournalReply, Kind, LockReply};
 use crate::store::DirStore;
@@ -103,16 +103,16 @@ struct Handles {
 
 fn keep<T>(handles: &Handles, map: &Mutex<HashMap<u64, T>>, what: T) -> u64 {
     let handle = handles.last.fetch_add(1, Ordering::Relaxed) + 1;
-    locked(map).insert(handle, what);
+    map.lock().insert(handle, what);
     handle
 }
 
 fn take<T>(map: &Mutex<HashMap<u64, T>>, handle: u64) -> Option<T> {
-    locked(map).remove(&handle)
+    map.lock().remove(&handle)
 }
 
 fn get<T: Clone>(map: &Mutex<HashMap<u64, T>>, handle: u64) -> Result<T, StoreError> {
-    locked(map).get(&handle).cloned().ok_or_else(unknown)
+    map.lock().get(&handle).cloned().ok_or_else(unknown)
 }
 
 fn unknown() -> StoreError {
@@ -282,7 +282,7 @@ impl Server {
             Call::Share { lock } => {
                 let taken = take(&handles.locks, lock).ok_or_else(unknown)?;
                 let shared = taken.share().await;
-                locked(&handles.locks).insert(lock, taken);
+                handles.locks.lock().insert(lock, taken);
                 json(shared?)
             }
             Call::Release { lock } => json(take(&handles.locks, lock).ok_or_else(unknown)?.release().await?),

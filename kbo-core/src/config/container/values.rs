@@ -104,17 +104,11 @@ pub(super) fn bytes(text: &Scalar, key: &dyn Fn(&str) -> String) -> Result<i64, 
         )
     };
     let lower = text.to_string().trim().to_ascii_lowercase();
-    let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: i64 = match lower[digits.len()..].trim_end_matches("ib").trim_end_matches('b') {
-        "" => 1,
-        "k" => 1 << 10,
-        "m" => 1 << 20,
-        "g" => 1 << 30,
-        "t" => 1 << 40,
-        _ => return Err(wrong()),
-    };
-    let number: i64 = digits.trim().parse().map_err(|_| wrong())?;
-    let bytes = number.checked_mul(unit).ok_or_else(wrong)?;
+    let bytes = crate::text::size(
+        lower.trim_end_matches("ib").trim_end_matches('b'),
+        ["", "k", "m", "g", "t"],
+    );
+    let bytes = bytes.and_then(|bytes| i64::try_from(bytes).ok()).ok_or_else(wrong)?;
     // The minimum that the engine accepts.
     if bytes < 6 << 20 { Err(wrong()) } else { Ok(bytes) }
 }

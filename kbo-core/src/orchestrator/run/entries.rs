@@ -1,6 +1,6 @@
 //! What a run has done so far, by the entries of its journal.
 
-use std::sync::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Shared;
 use crate::ids::NodeName;

@@ -11,11 +11,12 @@ pub(super) mod hurry;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub(super) use entries::Entries;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Facts, Orchestrator, Prepared};
 use crate::ids::{NodeName, RunId};
@@ -90,7 +91,7 @@ pub(crate) struct Shared<T>(Mutex<T>);
 impl<T: Default> Shared<T> {
     pub(super) fn lock(&self) -> MutexGuard<'_, T> {
         // What was collected so far remains valid if another task has panicked.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn take(&self) -> T {

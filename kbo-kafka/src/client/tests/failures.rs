@@ -144,7 +144,7 @@ async fn the_next_candidate_is_tried_and_the_one_that_answered_comes_first_then(
     let prober = with_a_closed_first_candidate(port);
     for _ in 0..2 {
         assert_eq!(prober.ask(KafkaQuestion::Alive).await, Ok(KafkaAnswer::Alive));
-        let answered = prober.answered.0.lock().unwrap().values().next().cloned();
+        let answered = prober.answered.0.lock().values().next().cloned();
         assert_eq!(answered, Some(("127.0.0.1".to_owned(), port)));
     }
     let addresses = Addresses::default();

@@ -1,6 +1,6 @@
 //! Logins to a SASL server that was implemented independently of the client.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kbo_core::config::Mechanism;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
@@ -10,6 +10,7 @@ use openssl::hash::{MessageDigest, hash};
 use openssl::pkcs5::pbkdf2_hmac;
 use openssl::pkey::PKey;
 use openssl::sign::Signer;
+use parking_lot::Mutex;
 
 use super::certs::Identity;
 use super::prober;
@@ -73,7 +74,7 @@ impl Server {
             (17, State::New) => {
                 assert_eq!(request.version, 1);
                 let mechanism = text(&request.body[2..]);
-                self.asked.lock().unwrap().push(mechanism.clone());
+                self.asked.lock().push(mechanism.clone());
                 let known = self.mechanisms.contains(&mechanism.as_str());
                 let mut out = Bytes::new(false);
                 out.i16(if known { 0 } else { 33 });
@@ -211,7 +212,7 @@ async fn every_mechanism_lets_in_who_knows_the_password() {
         let server = Server::new(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]);
         let answer = plaintext(&server, sasl(Some(mechanism), "pen,cil=")).await;
         assert_eq!(answer, Ok(KafkaAnswer::Alive), "{mechanism}");
-        assert_eq!(*server.asked.lock().unwrap(), [mechanism.name()]);
+        assert_eq!(*server.asked.lock(), [mechanism.name()]);
     }
 }
 
@@ -235,7 +236,7 @@ async fn a_wrong_password_is_an_error_at_once_that_names_the_user_and_shows_no_p
 async fn without_a_mechanism_the_best_that_is_offered_is_taken() {
     let server = Server::new(&["SCRAM-SHA-256", "PLAIN"]);
     assert_eq!(plaintext(&server, sasl(None, "pen,cil=")).await, Ok(KafkaAnswer::Alive));
-    assert_eq!(*server.asked.lock().unwrap(), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+    assert_eq!(*server.asked.lock(), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
 }
 
 #[tokio::test]
@@ -245,7 +246,7 @@ async fn a_user_with_credentials_for_one_mechanism_only_is_let_in_by_that() {
         ..Server::new(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
     };
     assert_eq!(plaintext(&server, sasl(None, "pen,cil=")).await, Ok(KafkaAnswer::Alive));
-    assert_eq!(*server.asked.lock().unwrap(), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+    assert_eq!(*server.asked.lock(), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
     let error = plaintext(&server, sasl(None, "wrong")).await.unwrap_err();
     assert!(
         error.message.contains("SCRAM-SHA-512, SCRAM-SHA-256 as user"),
@@ -259,7 +260,7 @@ async fn plain_goes_over_tls_unasked_and_without_tls_only_by_name() {
     let error = plaintext(&server, sasl(None, "pen,cil=")).await.unwrap_err();
     assert!(error.message.contains("offers PLAIN"), "{error}");
     assert!(error.hint.unwrap().contains("sasl_mechanism"));
-    assert_eq!(*server.asked.lock().unwrap(), ["SCRAM-SHA-512"]);
+    assert_eq!(*server.asked.lock(), ["SCRAM-SHA-512"]);
 
     let authority = Identity::authority("lab");
     let port = server.serve(Some(&authority.issue("b4.example")));

@@ -9,7 +9,7 @@ mod live;
 mod log;
 mod moves;
 mod one_node;
-mod records;
+pub(crate) mod records;
 mod replicas;
 mod verbatim;
 mod voters;

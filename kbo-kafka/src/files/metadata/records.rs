@@ -4,12 +4,13 @@ use kbo_core::topics::Acl;
 use sha2::Digest;
 
 use super::{Broker, Endpoint, Image, MOST, Partition, Topic, Uuid};
+use crate::files::encoding::read_unsigned;
 
 /// The kinds of resources that have settings.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 
-/// Why a metadata record could not be parsed.
+/// Why a record or a response could not be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub &'static str);
@@ -51,15 +52,7 @@ impl<'a> Reader<'a> {
     }
 
     fn unsigned(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take(1)?[0];
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(Malformed("a number is too long"))
+        read_unsigned(10, || Ok(self.take(1)?[0]))?.ok_or(Malformed("a number is too long"))
     }
 
     /// ZigZag-encoded, as in record batches.

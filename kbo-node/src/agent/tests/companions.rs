@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::*;
 use crate::data::{stage, swap};
-use crate::local::{Engine, Frozen, LocalNode};
+use crate::local::{ContainerEngine, Frozen, LocalNode};
 
 fn companion(data: &[PathBuf]) -> Companion {
     let mut companion = Companion::new("db".parse().unwrap(), "b1");

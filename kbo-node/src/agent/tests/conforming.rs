@@ -1,7 +1,6 @@
 //! The node on this machine, alone and behind an agent, passes the suites of its ports.
 
 use std::path::Path;
-use std::sync::Mutex as StdMutex;
 
 use kbo_kafka::files::rules::WITHIN_LOG_DIR;
 use kbo_testing::Files;
@@ -15,7 +14,7 @@ use crate::local::{Freezing, Frozen, LocalNode};
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
 struct Conforming {
-    lab: StdMutex<Arc<Lab>>,
+    lab: parking_lot::Mutex<Arc<Lab>>,
     behind_an_agent: bool,
     /// Replaces the container in tests that freeze it.
     container: Option<Frozen>,
@@ -32,7 +31,7 @@ impl Drop for Conforming {
 impl Conforming {
     fn new(behind_an_agent: bool) -> Self {
         Self {
-            lab: StdMutex::new(Arc::new(Lab::new())),
+            lab: parking_lot::Mutex::new(Arc::new(Lab::new())),
             behind_an_agent,
             container: Frozen::each(&format!("conforming-{}", COUNT.fetch_add(1, Ordering::Relaxed))).pop(),
             on_a_mount: false,
@@ -76,7 +75,7 @@ impl Conforming {
     }
 
     fn lab(&self) -> Arc<Lab> {
-        self.lab.lock().unwrap().clone()
+        self.lab.lock().clone()
     }
 
     fn dir(&self, dataset: Dataset) -> PathBuf {
@@ -101,7 +100,7 @@ impl Harness for Conforming {
             let node = LocalNode::new(lab.spec(), None).with_engine(lab.engine.clone());
             Ports::of_host(Arc::new(node.with_freezing(self.freezing())))
         };
-        *self.lab.lock().unwrap() = Arc::new(lab);
+        *self.lab.lock() = Arc::new(lab);
         ports
     }
 

@@ -278,7 +278,7 @@ async fn a_container_that_somebody_else_stops_after_our_start_is_not_started_aga
     node.stop(&lab.stop(50)).await.unwrap();
     snapshot(&node).await;
     node.start().await.unwrap();
-    crate::local::Engine::stop(&*lab.engine, "b1", Duration::from_secs(1))
+    crate::local::Runtime::stop(&*lab.engine, "b1", Duration::from_secs(1))
         .await
         .unwrap();
     drop(node);

@@ -17,8 +17,8 @@ mod own_stops;
 mod streams;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -35,6 +35,7 @@ use kbo_kafka::client::tls::KafkaAccess;
 use kbo_transport::agent::spec::NodeSpec;
 use kbo_transport::agent::{ClientLimits, RemoteNode};
 use kbo_transport::carriers::{AgentPipe, Carrier};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::serve::{AgentLimits, serve};
@@ -77,7 +78,7 @@ impl Carrier for TaskCarrier {
         let (agent_in, client_out) = tokio::io::duplex(self.capacity);
         let (client_in, agent_out) = tokio::io::duplex(self.capacity);
         let task = tokio::spawn(serve(agent_in, agent_out, self.limits.clone()));
-        self.agents.lock().unwrap().push(task);
+        self.agents.lock().push(task);
         self.opened.fetch_add(1, Ordering::SeqCst);
         Ok(AgentPipe {
             reader: Box::new(client_in),
@@ -231,7 +232,7 @@ impl Lab {
 
     /// Waits until all agents have ended. One that has a snapshot waits for Kafka to lock the log dir, so Kafka does.
     pub(crate) async fn agents_ended(&self) {
-        let agents = std::mem::take(&mut *self.agents.lock().unwrap());
+        let agents = std::mem::take(&mut *self.agents.lock());
         let (until, log_dir) = (
             Instant::now() + Duration::from_secs(20),
             self.spec().dirs_of(&[Dataset::Data]).remove(0),
@@ -271,14 +272,14 @@ impl Lab {
 
     /// Waits until the first agent has ended, whatever became of its lease. The others live on.
     pub(crate) async fn first_ended(&self) {
-        let first = self.agents.lock().unwrap().remove(0);
+        let first = self.agents.lock().remove(0);
         let ended = tokio::time::timeout(Duration::from_secs(20), first).await;
         ended.expect("the first agent lives on").unwrap().unwrap();
     }
 
     /// Kills all agents, like a crash of their processes.
     pub(crate) async fn kill_agents(&self) {
-        let agents = std::mem::take(&mut *self.agents.lock().unwrap());
+        let agents = std::mem::take(&mut *self.agents.lock());
         for agent in agents {
             agent.abort();
             let _ = agent.await;

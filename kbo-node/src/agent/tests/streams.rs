@@ -1,6 +1,5 @@
 //! Archive transfers, and all the ways in which one end can stop in the middle.
 
-use std::sync::Mutex as StdMutex;
 use std::time::Duration;
 
 use kbo_core::ports::node::{ArchiveReport, ArchiveRequest, CleanRequest, NodeErrorKind, StageRequest};
@@ -294,13 +293,10 @@ async fn a_small_pipe_and_a_slow_store_lose_nothing() {
 #[cfg_attr(not(feature = "thorough"), ignore = "streams megabytes")]
 async fn progress_is_told_and_not_too_often() {
     let lab = Lab::new();
-    let told = Arc::new(StdMutex::new(Vec::new()));
+    let told = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let taken = told.clone();
     let node = lab.node().with_progress(Arc::new(move |node, what, done, total| {
-        taken
-            .lock()
-            .unwrap()
-            .push((node.to_string(), what.to_owned(), done, total));
+        taken.lock().push((node.to_string(), what.to_owned(), done, total));
     }));
     let (report, bytes) = archived(&lab, &node).await;
     let mut whole = Given {
@@ -308,7 +304,7 @@ async fn progress_is_told_and_not_too_often() {
         end: End::Proper,
     };
     node.stage(&stage_request(&report), &mut whole).await.unwrap();
-    let told = told.lock().unwrap();
+    let told = told.lock();
     assert!(
         told.iter()
             .any(|(node, what, done, _)| node == "b1" && what == "archive config" && *done > 0),

@@ -15,7 +15,6 @@ mod sorter;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
 pub(crate) use capture::CLONE_FROM;
@@ -34,6 +33,7 @@ use kbo_kafka::files::rules;
 use kbo_kafka::files::rules::DirClass;
 pub use mirror::Mirror;
 pub(crate) use mirror::is_left_out;
+use parking_lot::Mutex;
 
 use self::capture::Collector;
 use self::index::Layout;
@@ -181,7 +181,7 @@ fn share<'a>(
 ) -> Result<(Sorter, SnapshotReport), Error> {
     let next = AtomicUsize::new(0);
     let entries = Mutex::new(Sorter::new(&layout.folder));
-    let hand_over = |more| entries.lock().unwrap_or_else(PoisonError::into_inner).extend(more);
+    let hand_over = |more| entries.lock().extend(more);
     let work = |mut collector: Collector<'_>| -> Result<SnapshotReport, Error> {
         while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
             let path = collector.child("", job.found)?;
@@ -213,7 +213,7 @@ fn share<'a>(
     for result in results {
         merge(&mut total, result?);
     }
-    Ok((entries.into_inner().unwrap_or_else(PoisonError::into_inner), total))
+    Ok((entries.into_inner(), total))
 }
 
 fn read_high_watermarks(live: &Path, warnings: &mut Vec<String>) -> Result<Option<Offsets>, Error> {

@@ -103,7 +103,7 @@ impl LocalNode {
             // A single file that is mounted there is configuration.
             if at.starts_with(inside)
                 && self.has_other_data(container, at).await
-                && self.engine.is_dir(name, &inner.destination).await
+                && self.runtime.is_dir(name, &inner.destination).await
             {
                 let path = self.as_configured(container, at);
                 return Some(format!(
@@ -127,13 +127,13 @@ impl LocalNode {
         if is_covered || is_in_memory(container, &path) || mount.is_some_and(|mount| !mount.writable) {
             return false;
         }
-        (mount.is_some() || self.engine.is_dir(name, &path).await) && self.engine.is_filled(name, &path).await
+        (mount.is_some() || self.runtime.is_dir(name, &path).await) && self.runtime.is_filled(name, &path).await
     }
 
     /// One that mounts a whole project, or the machine's root, does not count.
     async fn sharers(&self, container: &ContainerFacts) -> Result<Sharers, NodeError> {
         let mut sharers = Sharers::default();
-        for name in self.engine.running().await? {
+        for name in self.runtime.running().await? {
             let other = self
                 .inspect_named(&name)
                 .await?

@@ -6,12 +6,12 @@ mod ready;
 mod streams;
 
 use std::path::{Path, PathBuf};
-use std::sync::{MutexGuard, PoisonError};
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeContainer, NodeError, NodeErrorKind, SwapOutcome, SwapRequest};
 use kbo_transport::carriers::docker::inside::LEASES;
+use parking_lot::MutexGuard;
 
 pub(super) use self::dirs::Sharers;
 pub(super) use self::streams::{Found, either};
@@ -58,7 +58,7 @@ impl LocalNode {
     }
 
     pub(super) fn copies(&self) -> MutexGuard<'_, Option<(RunId, Mirror)>> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copies.lock()
     }
 
     /// Fails if an interrupted swap has left a companion with a mixture of previous and restored data.
@@ -136,7 +136,7 @@ impl LocalNode {
     }
 
     pub(super) fn swapped_for(&self) -> MutexGuard<'_, Option<RunId>> {
-        self.swapped_for.lock().unwrap_or_else(PoisonError::into_inner)
+        self.swapped_for.lock()
     }
 
     /// For a run without a work folder: fails if it had one. A companion that sees the folder can remove it.

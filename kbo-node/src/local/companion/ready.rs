@@ -33,7 +33,7 @@ impl LocalNode {
                 self.spec.container
             )));
         };
-        let raw = self.engine.raw(&self.spec.container).await?.unwrap_or_default();
+        let raw = self.runtime.raw(&self.spec.container).await?.unwrap_or_default();
         let probe = match self.companion().map(|companion| &companion.ready) {
             Some(Readiness::Port(port)) if self.listens(&found, *port).await => Probe::Ready,
             Some(Readiness::Port(port)) => Probe::NotYet(format!("nothing listens on port {port} in its container")),
@@ -78,7 +78,7 @@ impl LocalNode {
     async fn passes(&self, container: &Inspected, what: &str, command: &[String]) -> Probe {
         let patience = self.companion().and_then(|companion| companion.ready_timeout);
         let limit = patience.map_or(COMMAND, |patience| patience.min(COMMAND));
-        let why = match tokio::time::timeout(limit, self.engine.exec(&self.spec.container, command)).await {
+        let why = match tokio::time::timeout(limit, self.runtime.exec(&self.spec.container, command)).await {
             Ok(Ok((0, _))) => return Probe::Ready,
             Ok(Ok((code, said))) => match said.trim().lines().next_back() {
                 Some(last) => format!("{what} ends with exit code {code}: {last}"),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind::PermissionDenied;
 use std::path::{Path, PathBuf};
 use std::slice::from_ref;
-use std::sync::PoisonError;
 
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{Dataset, DirSpec};
@@ -49,7 +48,7 @@ impl Found {
 
 impl LocalNode {
     async fn find_state(&self) -> Result<Found, NodeError> {
-        let mut found = self.streams.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut found = self.streams.lock().clone();
         let inspected = if self.is_companion() {
             self.inspect().await?
         } else {
@@ -66,7 +65,7 @@ impl LocalNode {
         };
         let is_new = found.layer.as_ref().is_none_or(|(id, _)| *id != container.id);
         if is_new {
-            let layer = self.engine.layer(name).await;
+            let layer = self.runtime.layer(name).await;
             found.layer = Some((container.id.clone(), layer.as_deref().and_then(here)));
         }
         let mounts = container.mounts.iter();
@@ -90,7 +89,7 @@ impl LocalNode {
             {
                 Some((Ok(_), true)) => roots.extend(here.map(|here| (here, dir.to_owned()))),
                 Some((read, _)) if !read.as_ref().is_err_and(|error| error.kind() == PermissionDenied) => {}
-                _ if is_new && self.engine.is_filled(name, dir).await => found.unreached.push(dir.to_owned()),
+                _ if is_new && self.runtime.is_filled(name, dir).await => found.unreached.push(dir.to_owned()),
                 _ => {}
             }
         }
@@ -107,7 +106,7 @@ impl LocalNode {
             Ok::<_, NodeError>(found)
         };
         let found = blocking(search).await?;
-        found.clone_into(&mut self.streams.lock().unwrap_or_else(PoisonError::into_inner));
+        found.clone_into(&mut self.streams.lock());
         Ok(found)
     }
 

@@ -1,7 +1,5 @@
 //! The data of the local node: its facts, and the operations on its directories.
 
-use std::sync::PoisonError;
-
 use async_trait::async_trait;
 use jiff::Timestamp;
 use kbo_core::inventory::Dataset;
@@ -33,7 +31,7 @@ impl NodeData for LocalNode {
             tokio::join!(self.kafka_version(), self.topic_settings(&request.datasets))
         };
         let (engine, mut container, (kafka_version, topics), dirs) =
-            tokio::join!(self.engine.facts(), self.inspect(), of_kafka, looking);
+            tokio::join!(self.runtime.facts(), self.inspect(), of_kafka, looking);
         let (mut dirs, links): (Vec<_>, Vec<_>) = dirs?;
         let spec = self.spec.clone();
         let (mut kept, mut states) = (blocking(move || kept_dirs(&spec)).await, vec![]);
@@ -50,7 +48,7 @@ impl NodeData for LocalNode {
         if let Ok(Some(found)) = &mut container {
             if found.facts.state == ContainerState::Running {
                 freezer = Some(self.freezer(found.home()).await);
-                guests = self.engine.guests(&self.spec.container, &found.facts.id).await;
+                guests = self.runtime.guests(&self.spec.container, &found.facts.id).await;
             }
             found.facts.state = self.under_its_unit(found.facts.state).await;
             if self.is_companion() {
@@ -163,7 +161,7 @@ impl NodeData for LocalNode {
             return self.archive_mounted(request, sink).await;
         }
         let dirs = self.spec.dirs_of(&[request.dataset]);
-        let total = match &*self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) {
+        let total = match &*self.snapshot.lock() {
             Some(SnapshotSize { run, bytes }) if *run == request.run => bytes
                 .iter()
                 .filter(|(dataset, _)| *dataset == request.dataset)

@@ -92,7 +92,7 @@ impl LocalNode {
         let (mount, _) = seen.find(|(mount, _)| mount.source.ends_with("/_data"))?;
         if container.definition["HostConfig"]["Runtime"].as_str()? == "oci" {
             let name = &self.spec.container;
-            return self.engine.hides_subpaths(name).await.then(|| {
+            return self.runtime.hides_subpaths(name).await.then(|| {
                 format!("this socket does not tell how much of the volume the stopped {name} mounts (start it, or use Podman's own socket)")
             });
         }
@@ -107,7 +107,7 @@ impl LocalNode {
                     .seen_here(&Path::new(&mount.source).join(&name))
                     .is_some_and(|here| here.exists())
             };
-            if self.engine.lacks(its_name, &path).await && is_still_here() {
+            if self.runtime.lacks(its_name, &path).await && is_still_here() {
                 return Some(format!(
                     "the engine says that {its_name} mounts {}, but does not show it {name} of that ({REMEDY})",
                     mount.source

@@ -67,11 +67,11 @@ impl LocalNode {
     }
 
     async fn pulled_image(&self, name: &str) -> Result<Value, NodeError> {
-        if let Some(image) = self.engine.image(name).await? {
+        if let Some(image) = self.runtime.containers()?.image(name).await? {
             return Ok(image);
         }
-        self.engine.pull(name).await?;
-        Ok(self.engine.image(name).await?.unwrap_or_default())
+        self.runtime.containers()?.pull(name).await?;
+        Ok(self.runtime.containers()?.image(name).await?.unwrap_or_default())
     }
 
     async fn format_in_container(
@@ -91,7 +91,7 @@ impl LocalNode {
         let name = format!("{}.kbo-format-{}", self.spec.container, request.run);
         let settings = config.map(|config| settings(config, request, str::to_owned));
         let body = one_shot(request, settings.as_deref(), &outside);
-        match self.engine.run_once(&name, &body).await? {
+        match self.runtime.containers()?.run_once(&name, &body).await? {
             (0, output) => Ok(output),
             (code, output) => {
                 let text = format!("kafka-storage failed with exit code {code}: {}", output.trim());

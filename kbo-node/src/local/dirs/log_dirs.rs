@@ -74,10 +74,10 @@ impl LocalNode {
 
     async fn through_the_engine(&self, dir: &str) -> LogDirFacts {
         let path = |name: &str| format!("{}/{name}", dir.trim_end_matches('/'));
-        let meta = self.engine.file(&self.spec.container, &path("meta.properties")).await;
+        let meta = self.runtime.file(&self.spec.container, &path("meta.properties")).await;
         let meta = meta.and_then(|bytes| String::from_utf8(bytes).ok());
         let mut facts = facts::identified(dir, meta.as_deref());
-        facts.lock = match self.engine.file(&self.spec.container, &path(".lock")).await {
+        facts.lock = match self.runtime.file(&self.spec.container, &path(".lock")).await {
             Some(_) => LogDirLock::Remounted,
             None => LogDirLock::Free,
         };

@@ -22,7 +22,7 @@ use crate::local::{LocalNode, blocking};
 impl LocalNode {
     /// The engine comes first: a running container goes on seeing a file that has been replaced on its machine.
     async fn mounted_file(&self, path: &str) -> Option<Zeroizing<Vec<u8>>> {
-        let content = match self.engine.file(&self.spec.container, path).await {
+        let content = match self.runtime.file(&self.spec.container, path).await {
             Some(content) => content,
             None => Processes::of(self.inspect().await.ok()??.home())
                 .entrance()?

@@ -50,7 +50,7 @@ impl LocalNode {
         for path in paths {
             let is_filled = match entrance.and_then(|entrance| entrance.is_filled(path)) {
                 Some(is_filled) => is_filled,
-                None => self.engine.is_filled(&self.spec.container, path).await,
+                None => self.runtime.is_filled(&self.spec.container, path).await,
             };
             if is_filled {
                 needs.push(path.to_owned());

@@ -134,7 +134,7 @@ impl LocalNode {
         let setup = config.map(|config| self.setup(container, &config));
         let meta = format!("{dir}/meta.properties");
         setup.is_ok_and(|setup| setup.dirs().any(|kafka| Path::new(&kafka.path) == Path::new(dir)))
-            || self.engine.file(&self.spec.container, &meta).await.is_some()
+            || self.runtime.file(&self.spec.container, &meta).await.is_some()
     }
 
     fn in_memory(&self, dir: &str, entrance: Option<Member>) -> Result<PathBuf, NodeError> {
@@ -154,7 +154,7 @@ impl LocalNode {
     pub(crate) async fn place_in_layer(&self, dir: &str) -> Result<PathBuf, NodeError> {
         let name = &self.spec.container;
         let refusal = |why: &str| out_of_reach(name, dir, why);
-        let upper = self.engine.layer(name).await;
+        let upper = self.runtime.layer(name).await;
         let upper = upper.and_then(|upper| self.spec.seen_here(upper.as_ref()));
         let upper = upper.ok_or_else(|| refusal("the engine shows no overlay directory of the container"))?;
         fs::metadata(&upper).map_err(|error| {
@@ -165,7 +165,7 @@ impl LocalNode {
         if !has_parent() {
             // Through the engine, the parents come into the layer with the owners and modes that the image gives them.
             let beside = Path::new(dir).with_file_name(work::FOLDER);
-            self.engine.make_dir(name, &beside.to_string_lossy()).await?;
+            self.runtime.make_dir(name, &beside.to_string_lossy()).await?;
         }
         if !has_parent() || path.ancestors().take_while(|step| *step != upper).any(Path::is_symlink) {
             return Err(refusal("a symbolic link leads there").hint("set `data` in kbo.toml to the link's target"));
@@ -181,7 +181,7 @@ impl LocalNode {
         } else {
             let is_in_image = !holds(&path.join("meta.properties"))
                 && self
-                    .engine
+                    .runtime
                     .file(name, &format!("{dir}/meta.properties"))
                     .await
                     .is_some();
@@ -209,7 +209,7 @@ impl LocalNode {
                 return Some(format!("its files cannot be taken from the image: {error}"));
             }
         } else {
-            let names = match self.engine.files_below(&self.spec.container, dir).await {
+            let names = match self.runtime.files_below(&self.spec.container, dir).await {
                 Ok(names) => names,
                 Err(error) => return Some(format!("some of its files may be in the image: {error}")),
             };

@@ -2,7 +2,6 @@
 //! thaw the container.
 
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -171,11 +170,11 @@ impl LocalNode {
     }
 
     fn held(&self) -> Option<FenceState> {
-        self.fence.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.fence.lock().take()
     }
 
     fn hold(&self, held: FenceState) {
-        *self.fence.lock().unwrap_or_else(PoisonError::into_inner) = Some(held);
+        *self.fence.lock() = Some(held);
     }
 
     fn held_for(&self, run: &RunId) -> Result<FenceState, NodeError> {
@@ -418,7 +417,7 @@ impl LocalNode {
         if let Some(pod) = &self.pod {
             return if pod.is_frozen().await { left } else { vec![] };
         }
-        match self.engine.inspect(&self.spec.container).await {
+        match self.runtime.inspect(&self.spec.container).await {
             Ok(Some(found)) if found.facts.state == ContainerState::Paused => vec![],
             _ => left,
         }

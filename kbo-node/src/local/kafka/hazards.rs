@@ -234,7 +234,7 @@ impl LocalNode {
                 .filter_map(|path| fs::metadata(path).ok()?.modified().ok())
                 .max()?,
             None if run.finished == Incarnation::NEVER => return None,
-            None => time(self.engine.raw(&self.spec.container).await.ok()??["Created"].as_str()?)?,
+            None => time(self.runtime.raw(&self.spec.container).await.ok()??["Created"].as_str()?)?,
         };
         Some(Tenure {
             from,

@@ -33,7 +33,7 @@ struct StartupLog {
 impl LocalNode {
     /// Why its Kafka does not serve yet, according to its log and its files.
     pub(crate) async fn starting(&self, why: String) -> KafkaAnswer {
-        let said = tokio::time::timeout(BRIEFLY, self.engine.said(&self.spec.container)).await;
+        let said = tokio::time::timeout(BRIEFLY, self.runtime.said(&self.spec.container)).await;
         let said = said.ok().and_then(Result::ok);
         let StartupLog { mut loaded, reason } = said.map(|said| StartupLog::of(&said)).unwrap_or_default();
         if loaded.1 == 0 {

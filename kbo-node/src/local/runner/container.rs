@@ -5,11 +5,11 @@ use kbo_core::ids::RunId;
 use kbo_core::ports::node::{ContainerReport, ContainerRequest, ContainerState, NodeError, NodeErrorKind};
 use serde_json::Value;
 
-use super::engine::Engine;
+use super::engine::ContainerEngine;
 
 /// One container of an engine.
 pub(crate) struct Container<'a> {
-    pub(crate) engine: &'a dyn Engine,
+    pub(crate) engine: &'a dyn ContainerEngine,
     pub(crate) name: &'a str,
 }
 

@@ -8,12 +8,12 @@ use async_trait::async_trait;
 use kbo_core::ports::node::{ContainerFacts, EngineFacts, NodeError, NodeErrorKind, StartOutcome};
 use serde_json::Value;
 
-/// A container engine, reduced to the operations that a node's container needs.
+/// What runs a node, reduced to the operations that kbo needs. For a service or a pod, the container is the unit or the pod.
 ///
 /// It only reports and executes. The callers decide what may be stopped or started, and when. Tests use an in-memory
 /// implementation.
 #[async_trait]
-pub trait Engine: Send + Sync {
+pub trait Runtime: Send + Sync {
     /// Name and version of the engine.
     async fn facts(&self) -> Result<EngineFacts, NodeError>;
 
@@ -113,6 +113,16 @@ pub trait Engine: Send + Sync {
     /// The unredacted result of inspecting the container. Only for comparisons; must never be shown or stored.
     async fn raw(&self, container: &str) -> Result<Option<Value>, NodeError>;
 
+    /// The engine that creates and removes the container.
+    ///
+    /// # Errors
+    /// Fails for a service or a pod.
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError>;
+}
+
+/// What only a container engine does.
+#[async_trait]
+pub trait ContainerEngine: Runtime {
     /// The configuration of an image (`Config` in the result of inspect); `None` if the engine does not have the image.
     async fn image(&self, image: &str) -> Result<Option<Value>, NodeError>;
 

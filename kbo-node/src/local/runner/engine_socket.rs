@@ -23,7 +23,7 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
-use super::engine::{Engine, Inspected};
+use super::engine::{ContainerEngine, Inspected, Runtime};
 
 /// Time limit for requests that do not wait for a container.
 const REQUEST: Duration = Duration::from_secs(60);
@@ -108,7 +108,7 @@ fn checked(container: &str) -> Result<&str, NodeError> {
 }
 
 #[async_trait]
-impl Engine for EngineSocket {
+impl Runtime for EngineSocket {
     async fn facts(&self) -> Result<EngineFacts, NodeError> {
         let client = self.client().await?;
         let version = client
@@ -311,6 +311,13 @@ impl Engine for EngineSocket {
         }
     }
 
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
+        Ok(self)
+    }
+}
+
+#[async_trait]
+impl ContainerEngine for EngineSocket {
     async fn image(&self, image: &str) -> Result<Option<Value>, NodeError> {
         match self
             .client()

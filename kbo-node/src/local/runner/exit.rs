@@ -28,8 +28,8 @@ impl LocalNode {
             return None;
         }
         let asked = async {
-            let log = self.engine.said_before_exit(name).await?;
-            Some((log, self.engine.raw(name).await.ok()??))
+            let log = self.runtime.said_before_exit(name).await?;
+            Some((log, self.runtime.raw(name).await.ok()??))
         };
         let (log, raw) = tokio::time::timeout(BRIEFLY, asked).await.ok()??;
         if let Some(cause) = raw["NotStarted"].as_str() {

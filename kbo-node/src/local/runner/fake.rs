@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,9 +9,10 @@ use kbo_core::ports::node::{
     ContainerFacts, ContainerState, EngineFacts, Incarnation, Mount, NodeError, NodeErrorKind, StartOutcome,
 };
 use kbo_kafka::files::rules::CLEAN_SHUTDOWN;
+use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::engine::{Engine, Inspected};
+use super::engine::{ContainerEngine, Inspected, Runtime};
 
 pub(crate) struct FakeEngine {
     inner: Mutex<Inner>,
@@ -58,50 +58,50 @@ impl FakeEngine {
     }
 
     pub(crate) fn state(&self) -> ContainerState {
-        self.inner.lock().unwrap().state
+        self.inner.lock().state
     }
 
     /// The requests in order, such as `stop 10` and `start`.
     pub(crate) fn calls(&self) -> Vec<String> {
-        self.inner.lock().unwrap().calls.clone()
+        self.inner.lock().calls.clone()
     }
 
     /// How often a container has been inspected.
     pub(crate) fn looks(&self) -> usize {
-        self.inner.lock().unwrap().looks
+        self.inner.lock().looks
     }
 
     pub(crate) fn stop_takes(&self, time: Duration) {
-        self.inner.lock().unwrap().stop_takes = time;
+        self.inner.lock().stop_takes = time;
     }
 
     /// The container runs a broker with this log dir. It creates Kafka's marker for a clean shutdown when it stops, and
     /// removes it when it starts.
     pub(crate) fn run_broker_in(&self, log_dir: PathBuf) {
-        self.inner.lock().unwrap().broker = Some(log_dir);
+        self.inner.lock().broker = Some(log_dir);
     }
 
     /// The engine has no images, and cannot pull any.
     pub(crate) fn without_image(self) -> Self {
-        self.inner.lock().unwrap().has_image = false;
+        self.inner.lock().has_image = false;
         self
     }
 
     /// Names of the containers that were created or set aside.
     pub(crate) fn containers(&self) -> Vec<String> {
-        self.inner.lock().unwrap().bodies.keys().cloned().collect()
+        self.inner.lock().bodies.keys().cloned().collect()
     }
 
     /// Somebody other than kbo starts or stops the container.
     pub(crate) fn meddle(&self, state: ContainerState) {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.starts += u32::from(state.is_up() && !inner.state.is_up());
         inner.state = state;
     }
 
     /// Somebody starts the container just after kbo has seen it stopped.
     pub(crate) fn start_after_the_next_look(&self) {
-        self.inner.lock().unwrap().starts_after_a_look = true;
+        self.inner.lock().starts_after_a_look = true;
     }
 
     pub(crate) fn mount(&self, container: &str, source: &Path, destination: &str) {
@@ -114,7 +114,6 @@ impl FakeEngine {
         };
         self.inner
             .lock()
-            .unwrap()
             .mounts
             .entry(container.to_owned())
             .or_default()
@@ -123,21 +122,21 @@ impl FakeEngine {
 
     /// One inspection fails, after so many further ones have succeeded.
     pub(crate) fn fail_a_look_after(&self, looks: usize) {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.failing_look = Some(inner.looks + looks + 1);
     }
 
     pub(crate) fn fail_starts(&self, times: u32) {
-        self.inner.lock().unwrap().failing_starts = times;
+        self.inner.lock().failing_starts = times;
     }
 
     pub(crate) fn fail_stops(&self, fails: bool) {
-        self.inner.lock().unwrap().fails_stops = fails;
+        self.inner.lock().fails_stops = fails;
     }
 }
 
 #[async_trait]
-impl Engine for FakeEngine {
+impl Runtime for FakeEngine {
     async fn facts(&self) -> Result<EngineFacts, NodeError> {
         Ok(EngineFacts {
             version: "Fake 1".to_owned(),
@@ -147,14 +146,14 @@ impl Engine for FakeEngine {
 
     async fn inspect(&self, container: &str) -> Result<Option<Inspected>, NodeError> {
         {
-            let mut inner = self.inner.lock().unwrap();
+            let mut inner = self.inner.lock();
             inner.looks += 1;
             if inner.failing_look == Some(inner.looks) {
                 return Err(NodeError::new(NodeErrorKind::Engine, "the engine is not up"));
             }
         }
         let state = if is_aside(container) {
-            let inner = self.inner.lock().unwrap();
+            let inner = self.inner.lock();
             if inner.bodies.contains_key(container) {
                 ContainerState::Stopped
             } else {
@@ -163,20 +162,13 @@ impl Engine for FakeEngine {
         } else {
             self.state()
         };
-        if std::mem::take(&mut self.inner.lock().unwrap().starts_after_a_look) {
+        if std::mem::take(&mut self.inner.lock().starts_after_a_look) {
             self.meddle(ContainerState::Running);
         }
         if state == ContainerState::Missing {
             return Ok(None);
         }
-        let mounts = self
-            .inner
-            .lock()
-            .unwrap()
-            .mounts
-            .get(container)
-            .cloned()
-            .unwrap_or_default();
+        let mounts = self.inner.lock().mounts.get(container).cloned().unwrap_or_default();
         Ok(Some(Inspected {
             cgroup: None,
             facts: ContainerFacts {
@@ -188,7 +180,7 @@ impl Engine for FakeEngine {
                 mounts,
                 incarnation: Some(Incarnation {
                     container: format!("id-of-{container}"),
-                    started: format!("start {}", self.inner.lock().unwrap().starts),
+                    started: format!("start {}", self.inner.lock().starts),
                     finished: String::new(),
                 }),
                 restarts: 0,
@@ -202,11 +194,11 @@ impl Engine for FakeEngine {
     }
 
     async fn running(&self) -> Result<Vec<String>, NodeError> {
-        Ok(self.inner.lock().unwrap().mounts.keys().cloned().collect())
+        Ok(self.inner.lock().mounts.keys().cloned().collect())
     }
 
     async fn is_filled(&self, container: &str, path: &str) -> bool {
-        let mounts = self.inner.lock().unwrap().mounts.get(container).cloned();
+        let mounts = self.inner.lock().mounts.get(container).cloned();
         kbo_transport::agent::paths::on_node(&mounts.unwrap_or_default(), path).is_some_and(|path| path.exists())
     }
 
@@ -223,7 +215,7 @@ impl Engine for FakeEngine {
 
     async fn stop(&self, _container: &str, timeout: Duration) -> Result<(), NodeError> {
         let takes = {
-            let mut inner = self.inner.lock().unwrap();
+            let mut inner = self.inner.lock();
             inner.calls.push(format!("stop {}", timeout.as_secs()));
             if inner.fails_stops {
                 return Err(NodeError::new(NodeErrorKind::Engine, "the engine is not up"));
@@ -231,7 +223,7 @@ impl Engine for FakeEngine {
             inner.stop_takes
         };
         tokio::time::sleep(takes).await;
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.state = ContainerState::Stopped;
         if let Some(log_dir) = &inner.broker {
             std::fs::write(log_dir.join(CLEAN_SHUTDOWN), r#"{"version":0,"brokerEpoch":7}"#).unwrap();
@@ -240,7 +232,7 @@ impl Engine for FakeEngine {
     }
 
     async fn start(&self, _container: &str) -> Result<StartOutcome, NodeError> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.calls.push("start".to_owned());
         if inner.failing_starts > 0 {
             inner.failing_starts -= 1;
@@ -258,29 +250,35 @@ impl Engine for FakeEngine {
     }
 
     async fn raw(&self, container: &str) -> Result<Option<Value>, NodeError> {
-        let inner = self.inner.lock().unwrap();
+        let inner = self.inner.lock();
         Ok(inner
             .bodies
             .get(container)
             .map(|body| serde_json::json!({ "Config": body, "HostConfig": body["HostConfig"] })))
     }
 
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
+        Ok(self)
+    }
+}
+
+#[async_trait]
+impl ContainerEngine for FakeEngine {
     async fn image(&self, _image: &str) -> Result<Option<Value>, NodeError> {
         Ok(self
             .inner
             .lock()
-            .unwrap()
             .has_image
             .then(|| serde_json::json!({ "User": "appuser" })))
     }
 
     async fn pull(&self, image: &str) -> Result<(), NodeError> {
-        self.inner.lock().unwrap().calls.push(format!("pull {image}"));
+        self.inner.lock().calls.push(format!("pull {image}"));
         Err(NodeError::new(NodeErrorKind::Engine, "there is no registry"))
     }
 
     async fn create(&self, container: &str, body: &Value) -> Result<(), NodeError> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.calls.push(format!("create {container}"));
         inner.bodies.insert(container.to_owned(), body.clone());
         if !is_aside(container) {
@@ -290,7 +288,7 @@ impl Engine for FakeEngine {
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<(), NodeError> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.calls.push(format!("rename {from} {to}"));
         let body = inner.bodies.remove(from).unwrap_or_default();
         inner.bodies.insert(to.to_owned(), body);
@@ -303,7 +301,7 @@ impl Engine for FakeEngine {
     }
 
     async fn remove(&self, container: &str) -> Result<(), NodeError> {
-        let mut inner = self.inner.lock().unwrap();
+        let mut inner = self.inner.lock();
         inner.calls.push(format!("remove {container}"));
         inner.bodies.remove(container);
         if !is_aside(container) {
@@ -313,7 +311,7 @@ impl Engine for FakeEngine {
     }
 
     async fn run_once(&self, container: &str, body: &Value) -> Result<(i64, String), NodeError> {
-        self.inner.lock().unwrap().calls.push(format!("run {container}"));
+        self.inner.lock().calls.push(format!("run {container}"));
         for bind in body["HostConfig"]["Binds"].as_array().into_iter().flatten() {
             let dir = bind
                 .as_str()

@@ -5,9 +5,9 @@
 //! no more than that.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Bytes of the largest request.
 const MOST: usize = 8 << 20;
@@ -35,7 +35,7 @@ struct Place {
 
 impl Ahead {
     fn places(&self) -> MutexGuard<'_, VecDeque<Place>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 
     /// Reads a part of a pack. `request` gets a range of it: where it begins, and its length. It may be cut short by the end of the pack.

@@ -2,11 +2,12 @@
 //! not hand them out. The library drops the class from the responses, so it is read on their way.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use object_store::ClientOptions;
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The classes whose objects have to be restored first. `GLACIER_IR` is not among them.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
@@ -17,7 +18,7 @@ pub(super) struct Archived(Arc<Mutex<HashSet<String>>>);
 
 impl Archived {
     fn names(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, fs, io};
 
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use kbo_core::config::bucket::Credentials;
 use kbo_disk::regular;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::problem::Problem;
@@ -84,7 +85,7 @@ impl CredentialProvider for Keys {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.lock().clone();
         // A file does not say when its key expires, and may have a new one at any time.
         let lasts = matches!(self.from, Source::Command(_));
         if let Some((key, until)) = &known
@@ -111,7 +112,7 @@ impl CredentialProvider for Keys {
                 return Err(problem.into());
             }
         };
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some((Arc::clone(&key), until));
+        *self.known.lock() = Some((Arc::clone(&key), until));
         Ok(key)
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! That service is never asked through a proxy.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use async_trait::async_trait;
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
+use parking_lot::Mutex;
 
 use super::problem::Problem;
 use super::wire::Wire;
@@ -57,7 +58,7 @@ impl Role {
 
     /// The last key, and whether it is this caller's turn to ask for a newer one.
     fn last(&self) -> Option<(Arc<AwsCredential>, bool)> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let (key, asked) = known.as_mut()?;
         let is_due = asked.elapsed() > PAUSE;
         if is_due {
@@ -92,7 +93,7 @@ impl CredentialProvider for Role {
             }
             (Err(error), None) => return Err(without_key(Problem::of(&error)).into()),
         };
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some((Arc::clone(&key), Instant::now()));
+        *self.known.lock() = Some((Arc::clone(&key), Instant::now()));
         Ok(key)
     }
 }

@@ -2,8 +2,8 @@
 //! came to nothing.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -18,6 +18,7 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Method, NoProxy, Proxy, redirect};
 
 use super::problem::Problem;
@@ -102,7 +103,7 @@ struct Pace {
 impl Pace {
     /// How long an upload of so many bytes has to wait for those before it.
     fn delay(&self, bytes: usize, now: Instant) -> Duration {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let begin = (*free_at).max(now);
         #[expect(clippy::cast_precision_loss, reason = "a piece of an object")]
         let takes = Duration::from_secs_f64(bytes as f64 / self.rate as f64);

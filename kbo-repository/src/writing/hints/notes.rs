@@ -4,10 +4,11 @@
 //! archive. A node asks in that order too, so only one chunk is in memory.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::stream::{LONGEST_NOTE, PreviousFile, Response};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Parent, or_none};
 use crate::dataset::Chunks;
@@ -59,7 +60,7 @@ impl Notes {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The file with the new notes.

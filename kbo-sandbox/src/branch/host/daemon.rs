@@ -5,22 +5,23 @@ use std::io::{self, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::PRIVATE;
 use super::gate::Gate;
 use super::jvm::Java;
 use super::registry::{Registry, Unpacked};
 use super::server::Server;
 use super::session::Session;
-use super::{PRIVATE, lock};
 use crate::branch::ports::pool::Ports;
 use crate::branch::shortcut::Shortcut;
-use crate::branch::{BranchRequest, GUEST, HostAddress, ROOT, SOCKET, alias_proxy, forwarder, shortcut};
+use crate::branch::{BranchRequest, GUEST, HostAddress, ROOT, SOCKET, proxy, shortcut};
 use crate::drill::holder::room;
 use crate::line::holder::{Holder, frames};
 
@@ -31,15 +32,9 @@ pub async fn serve() -> io::Result<()> {
     }
     let mut terminated = signal(SignalKind::terminate())?;
     kbo_disk::system::allow_many_files();
-    if let Ok(route) = std::env::var(forwarder::ROUTE) {
+    if let Ok(proxy) = std::env::var(proxy::VARIABLE) {
         return tokio::select! {
-            ended = forwarder::server::serve(&route) => ended,
-            _ = terminated.recv() => Ok(()),
-        };
-    }
-    if let Ok(door) = std::env::var(alias_proxy::VARIABLE) {
-        return tokio::select! {
-            ended = alias_proxy::server::serve(&door) => ended,
+            ended = proxy::server::serve(&proxy) => ended,
             _ = terminated.recv() => Ok(()),
         };
     }
@@ -68,8 +63,8 @@ pub async fn serve() -> io::Result<()> {
         .await
         .is_err()
     {
-        lock(&host.ports).watch(Instant::now());
-        let mut registry = lock(&host.registry);
+        host.ports.lock().watch(Instant::now());
+        let mut registry = host.registry.lock();
         let expired = registry.expire();
         if registry.is_over() || is_guest && !has_route() {
             // With the lock, so that no line is greeted any more.
@@ -118,9 +113,9 @@ impl Daemon {
     pub(crate) fn with_room(&self, bytes: u64, partitions: usize) -> Result<MutexGuard<'_, Registry>, NodeError> {
         let begun = Instant::now();
         loop {
-            let kafkas = lock(&self.registry).starting + 1;
+            let kafkas = self.registry.lock().starting + 1;
             let jvms = self.java().map_or(1, |java| java.jvms_for(kafkas));
-            let mut registry = lock(&self.registry);
+            let mut registry = self.registry.lock();
             let Err(refusal) = registry.check_room(bytes, partitions, jvms) else {
                 return Ok(registry);
             };
@@ -162,24 +157,24 @@ impl Daemon {
         self.with_room(backup.template.sizes().1, backup.settings.metadata.partitions())?
             .starting += 1;
         let server = Server::start(java, backup, wish, gates);
-        lock(&self.registry).starting -= 1;
+        self.registry.lock().starting -= 1;
         server
     }
 
     fn gates(&self, wish: &BranchRequest, entrance: &HostAddress) -> Result<Option<Arc<[Gate]>>, NodeError> {
-        let (_runtime, mut ports, hostname) = (self.runtime.enter(), lock(&self.ports), wish.hostname.as_deref());
+        let (_runtime, mut ports, hostname) = (self.runtime.enter(), self.ports.lock(), wish.hostname.as_deref());
         let first = match wish.port {
             None => ports.take(Instant::now()).map(|port| Gate::new(port, hostname)),
             Some(port) if entrance.forwarded.is_empty() => {
                 ports.vacate((entrance.address, port).into());
                 Some(Gate::fixed((entrance.address, port).into(), hostname)?)
             }
-            Some(port) => Some(Gate::behind_door(hostname.unwrap_or("127.0.0.1"), port, None)?),
+            Some(port) => Some(Gate::behind_proxy(hostname.unwrap_or("127.0.0.1"), port, None)?),
         };
         let second = wish
             .alias
             .iter()
-            .map(|alias| Gate::behind_door(&alias.hostname, alias.port, Some(alias.clone())));
+            .map(|alias| Gate::behind_proxy(&alias.hostname, alias.port, Some(alias.clone())));
         first
             .map(|first| std::iter::once(Ok(first)).chain(second).collect())
             .transpose()

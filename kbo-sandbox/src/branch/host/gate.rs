@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
+use parking_lot::Mutex;
 
-use super::{cannot, lock, peer};
-use crate::branch::alias_proxy::server::Passage;
-use crate::branch::alias_proxy::{Alias, taken};
+use super::{cannot, peer};
+use crate::branch::alias::{Alias, taken};
 use crate::branch::ports::Offer;
 use crate::branch::ports::pool::Port;
+use crate::branch::proxy::server::Passage;
 
 /// A port. It closes when this is dropped.
 pub(crate) struct Gate {
@@ -82,8 +83,8 @@ impl Gate {
         Ok(gate)
     }
 
-    /// The same if a door is to have that address.
-    pub(crate) fn behind_door(hostname: &str, port: u16, alias: Option<Alias>) -> Result<Self, NodeError> {
+    /// The same if a proxy is to have that address.
+    pub(crate) fn behind_proxy(hostname: &str, port: u16, alias: Option<Alias>) -> Result<Self, NodeError> {
         // On 127.0.0.1 it might get a port that the client of a removed branch still tries.
         let mut gate = Self::fixed((Ipv4Addr::new(127, 0, 0, 2), 0).into(), None)?;
         let passage = gate
@@ -96,6 +97,10 @@ impl Gate {
             Some(passage.map_err(cannot("open a socket"))?),
         );
         Ok(gate)
+    }
+
+    pub(crate) fn alias(&self) -> Option<&Alias> {
+        self.passage.as_ref()?.address.alias.as_ref()
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -117,7 +122,7 @@ impl Gate {
             before_answer: Box::new(before_answer),
             is_replaced: AtomicBool::new(false),
         });
-        if let Some(earlier) = lock(&self.traffic.target).replace(target) {
+        if let Some(earlier) = self.traffic.target.lock().replace(target) {
             earlier.is_replaced.store(true, Ordering::SeqCst);
             return Ok(true);
         }
@@ -135,7 +140,7 @@ impl Gate {
                     std::thread::sleep(Duration::from_millis(10));
                     continue;
                 };
-                let (target, traffic) = (lock(&traffic.target).clone(), Arc::clone(&traffic));
+                let (target, traffic) = (traffic.target.lock().clone(), Arc::clone(&traffic));
                 let _ = Builder::new().spawn(move || target.map(|target| traffic.carry(&client, &target)));
             }
         };
@@ -146,12 +151,12 @@ impl Gate {
     }
 
     pub(crate) fn turned_away(&self) -> Vec<u32> {
-        lock(&self.traffic.turned_away).iter().copied().collect()
+        self.traffic.turned_away.lock().iter().copied().collect()
     }
 
     /// For how long no client has been connected.
     pub(crate) fn idle(&self) -> Duration {
-        match *lock(&self.traffic.clients) {
+        match *self.traffic.clients.lock() {
             (0, since) => since.elapsed(),
             _ => Duration::ZERO,
         }
@@ -176,13 +181,13 @@ impl Traffic {
         if let Some(users) = &target.users {
             let user = peer::user_of(client);
             if user.is_none_or(|user| !users.contains(&user)) {
-                lock(&self.turned_away).extend(user);
+                self.turned_away.lock().extend(user);
                 return Ok(());
             }
         }
         let kafka = TcpStream::connect(target.kafka)?;
         client.set_nodelay(true).and(kafka.set_nodelay(true))?;
-        lock(&self.clients).0 += 1;
+        self.clients.lock().0 += 1;
         std::thread::scope(|scope| {
             let requests = Builder::new().spawn_scoped(scope, || {
                 self.pass(target, client, &kafka, &|| ());
@@ -194,7 +199,7 @@ impl Traffic {
             }
             let _ = (client.shutdown(Shutdown::Both), kafka.shutdown(Shutdown::Both));
         });
-        let mut clients = lock(&self.clients);
+        let mut clients = self.clients.lock();
         *clients = (clients.0 - 1, Instant::now());
         Ok(())
     }

@@ -6,14 +6,15 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_kafka::settings::version::version_in;
+use parking_lot::Mutex;
 
-use super::{cannot, lock, unsynced};
+use super::{cannot, unsynced};
 use crate::branch::{ROOT, shortcut};
 use crate::drill::logs::last_errors;
 use crate::drill::setup::{FIND_JAVA, LOGGING, java_options};
@@ -109,7 +110,7 @@ impl Java {
 
     /// How many new JVMs it takes to start so many Kafkas.
     pub(crate) fn jvms_for(&self, kafkas: u64) -> u64 {
-        match &*lock(&self.shared) {
+        match &*self.shared.lock() {
             Shared::Started(jvm) if jvm.is_alive() => 0,
             Shared::Unfit(_) => kafkas,
             _ => 1,
@@ -123,7 +124,7 @@ impl Java {
         } else {
             ROOMY_HEAP
         };
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         let why = match &*shared {
             Shared::Started(jvm) if jvm.is_alive() => return Ok(Arc::clone(jvm)),
             Shared::Unfit(why) => why.clone(),
@@ -187,13 +188,13 @@ impl Java {
                     };
                     let (order, result) = reply.split_once(' ').unwrap_or((reply, ""));
                     if order == "lost" {
-                        lock(&lost).insert(result.to_owned());
-                    } else if let Some(waiter) = lock(&waiting).as_mut().and_then(|waiting| waiting.remove(order)) {
+                        lost.lock().insert(result.to_owned());
+                    } else if let Some(waiter) = waiting.lock().as_mut().and_then(|waiting| waiting.remove(order)) {
                         let _ = waiter.send(result.to_owned());
                     }
                 }
             });
-            *lock(&waiting) = None;
+            *waiting.lock() = None;
         });
         Ok(jvm)
     }
@@ -208,7 +209,7 @@ fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
 
 fn note(log: &Mutex<VecDeque<String>>, line: String) {
     let _ = writeln!(std::io::stdout(), "{line}");
-    let mut log = lock(log);
+    let mut log = log.lock();
     if log.len() == LINES {
         log.pop_front();
     }
@@ -218,11 +219,11 @@ fn note(log: &Mutex<VecDeque<String>>, line: String) {
 impl Jvm {
     /// Whether the Kafka with these properties has neither ended nor met a fatal fault.
     pub(crate) fn runs(&self, file: &str) -> bool {
-        self.is_alive() && !lock(&self.lost).contains(file)
+        self.is_alive() && !self.lost.lock().contains(file)
     }
 
     fn is_alive(&self) -> bool {
-        matches!(lock(&self.child).try_wait(), Ok(None)) && lock(&self.waiting).is_some()
+        matches!(self.child.lock().try_wait(), Ok(None)) && self.waiting.lock().is_some()
     }
 
     /// Starts the Kafka for which [`Java::jvm_for`] has given this. It may not serve yet.
@@ -253,11 +254,12 @@ impl Jvm {
 
     fn ask(&self, order: &str, file: &str, patience: Duration) -> Result<String, RecvTimeoutError> {
         let (sender, reply) = channel();
-        lock(&self.waiting)
+        self.waiting
+            .lock()
             .as_mut()
             .ok_or(RecvTimeoutError::Disconnected)?
             .insert(format!("{order}:{file}"), sender);
-        if let Some(input) = &mut lock(&self.child).stdin {
+        if let Some(input) = &mut self.child.lock().stdin {
             // If Java has ended, so does the wait.
             let _ = writeln!(input, "{order} {file}");
         }
@@ -266,13 +268,13 @@ impl Jvm {
 
     /// Kills it. Returns its exit code if it had ended by itself.
     fn end(&self) -> Option<i32> {
-        let mut child = lock(&self.child);
+        let mut child = self.child.lock();
         let _ = child.kill();
         child.wait().ok()?.code()
     }
 
     fn errors(&self) -> String {
-        last_errors(String::from_iter(lock(&self.log).iter().cloned()).as_bytes())
+        last_errors(String::from_iter(self.log.lock().iter().cloned()).as_bytes())
             .unwrap_or_else(|| "its log has no error".to_owned())
     }
 

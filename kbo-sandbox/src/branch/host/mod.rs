@@ -26,7 +26,3 @@ fn cannot(doing: &str) -> impl Fn(std::io::Error) -> NodeError {
         )
     }
 }
-
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}

@@ -17,7 +17,7 @@ use super::gate::Gate;
 use super::server::Server;
 use super::settings::Settings;
 use super::spares::Spares;
-use crate::branch::{BranchInfo, BranchList, BranchRequest, BranchState, ROOT, TemplateInfo};
+use crate::branch::{BranchInfo, BranchList, BranchRequest, BranchState, Endpoint, ROOT, Service, TemplateInfo};
 use crate::drill::Room;
 use crate::drill::holder::room;
 
@@ -115,7 +115,13 @@ impl Branch {
         wish: BranchRequest,
         network: Option<String>,
     ) -> Self {
+        let endpoint = |gate: &Gate| Endpoint {
+            service: Service::Kafka,
+            address: gate.address().to_owned(),
+            network: gate.alias().map(|alias| alias.network.clone()).or(network.clone()),
+        };
         let info = BranchInfo {
+            endpoints: server.gates.iter().map(endpoint).collect(),
             name: format!("{}-{:.8}", wish.prefix, unique_tag()),
             address: server.gates[0].address().to_owned(),
             alias: wish.alias.clone(),

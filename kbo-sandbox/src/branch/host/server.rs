@@ -3,8 +3,8 @@
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
@@ -13,12 +13,13 @@ use kbo_core::restore::served::Served;
 use kbo_kafka::client::plain::Plain;
 use kbo_kafka::files::metadata;
 use kbo_transport::carriers::unique_tag;
+use parking_lot::Mutex;
 
 use super::gate::Gate;
 use super::jvm::{Java, Jvm};
 use super::registry::Unpacked;
 use super::settings::{MIN_ISR, is_before_3_8};
-use super::{cannot, deleted, lock};
+use super::{cannot, deleted};
 use crate::branch::{Adaptations, BranchRequest, Overruled, ROOT};
 use crate::drill::setup::{Properties, text};
 
@@ -105,7 +106,7 @@ impl Server {
         if let Some(delay) = settings.deletion_delay {
             server.sweeper = Some(deleted::keep_sweeping(log_dir, delay).map_err(cannot("start a thread"))?);
         }
-        (server.warnings, *lock(&server.adaptations)) = (settings.warnings, settings.adaptations);
+        (server.warnings, *server.adaptations.lock()) = (settings.warnings, settings.adaptations);
         let alone = jvm
             .alone
             .iter()
@@ -124,7 +125,7 @@ impl Server {
                 let (log_dir, adaptations) = (self.folder.join("data"), Arc::clone(&self.adaptations));
                 let seen = Mutex::new(metadata_size(&log_dir));
                 let before_answer = move || {
-                    let (mut seen, size) = (lock(&seen), metadata_size(&log_dir));
+                    let (mut seen, size) = (seen.lock(), metadata_size(&log_dir));
                     if *seen != size && lower_min_isr(&log_dir, kafka, insists, &adaptations).is_some() {
                         *seen = size;
                     }
@@ -157,7 +158,7 @@ impl Server {
                 }
                 std::thread::sleep(PAUSE);
             }
-            Ok(lock(&adaptations).clone())
+            Ok(adaptations.lock().clone())
         }
     }
 
@@ -278,7 +279,7 @@ fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool, adaptations: 
                 .values()
                 .any(|partition| insists || partition.replicas.len() > 1)
         {
-            lock(adaptations).settings.push(Overruled {
+            adaptations.lock().settings.push(Overruled {
                 topic: *id,
                 key: MIN_ISR.to_owned(),
                 made: "1".to_owned(),

@@ -24,12 +24,12 @@ use super::registry::{Branch, Scratch, Unpacked};
 use super::server::{knows, prove};
 use super::settings::{self, Settings};
 use super::spares::Spares;
-use super::{PRIVATE, applications, cannot, lock};
+use super::{PRIVATE, applications, cannot};
 use crate::branch::allowed::OF_COORDINATORS;
-use crate::branch::forwarder::Route;
-use crate::branch::forwarder::server::await_lifeline;
 use crate::branch::ports::Offer;
 use crate::branch::ports::pool::Shortage;
+use crate::branch::proxy::Route;
+use crate::branch::proxy::server::await_lifeline;
 use crate::branch::{
     Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, Purpose, ROOT,
     TemplateInfo, allowed,
@@ -79,7 +79,7 @@ impl Holder for Session<'_> {
     }
 
     fn obey(&mut self, order: Order, progress: &dyn Fn(u64)) -> Result<Value, NodeError> {
-        let registry = || lock(&self.host.registry);
+        let registry = || self.host.registry.lock();
         // After any other order than `Supply`, the forwarder has failed.
         let awaited = self.awaited.take();
         Ok(match order {
@@ -92,18 +92,18 @@ impl Holder for Session<'_> {
                 json!(server.is_some())
             }
             Order::Reset(name) => json!(self.reset(&name)?),
-            Order::AliasProxies => json!(Vec::from_iter(
+            Order::FixedAddresses => json!(Vec::from_iter(
                 self.gates()?
                     .iter()
                     .flat_map(|gate| &gate.passage)
-                    .map(|passage| &passage.door)
+                    .map(|passage| &passage.address)
             )),
             Order::AwaitProxies
                 if self
                     .gates()?
                     .iter()
                     .flat_map(|gate| &gate.passage)
-                    .all(|passage| passage.await_door()) =>
+                    .all(|passage| passage.await_proxy()) =>
             {
                 Value::Null
             }
@@ -148,7 +148,7 @@ impl Holder for Session<'_> {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(host: &'static Daemon, socket: &'a UnixStream) -> Self {
-        lock(&host.registry).lines += 1;
+        host.registry.lock().lines += 1;
         Self {
             host,
             socket,
@@ -170,7 +170,7 @@ impl<'a> Session<'a> {
         self.key = key;
         let folder = Path::new(PRIVATE).join(unique_tag());
         loop {
-            let mut registry = lock(&self.host.registry);
+            let mut registry = self.host.registry.lock();
             let known = registry.templates.get(&self.key).map(|one| &one.backup);
             self.backup = known.filter(|backup| backup.template.is_unchanged()).cloned();
             if self.backup.is_some() {
@@ -256,7 +256,7 @@ impl<'a> Session<'a> {
             _folder: folder,
         });
         let _ = self.socket.set_read_timeout(None);
-        let mut registry = lock(&self.host.registry);
+        let mut registry = self.host.registry.lock();
         let _changed = registry.templates.insert(self.key.clone(), Arc::clone(&backup).into());
         registry.unfinished.remove(&self.key);
         drop(registry);
@@ -265,7 +265,7 @@ impl<'a> Session<'a> {
     }
 
     fn demand(&mut self, entrance: &HostAddress) -> std::io::Result<Option<Demand>> {
-        let (mut ports, mut awaited) = (lock(&self.host.ports), lock(&self.host.awaited));
+        let (mut ports, mut awaited) = (self.host.ports.lock(), self.host.awaited.lock());
         Ok(match ports.shortage(entrance, Instant::now()) {
             Some(Shortage::Ports(count)) => Some(Demand::Ports(count)),
             Some(Shortage::Forwarded(ports)) if awaited.strong_count() == 0 => {
@@ -281,7 +281,7 @@ impl<'a> Session<'a> {
 
     fn supply(&self, offers: Vec<Offer>, awaited: Option<&TcpListener>) -> Result<(), NodeError> {
         let lifeline = awaited.map(await_lifeline).transpose()?;
-        let mut ports = lock(&self.host.ports);
+        let mut ports = self.host.ports.lock();
         if let Some(lifeline) = lifeline {
             ports.tie(lifeline, &offers).map_err(cannot("watch a connection"))?;
         }
@@ -297,11 +297,11 @@ impl<'a> Session<'a> {
         let has_spares = !wish.is_last && !wish.lets_expire && wish.port.is_none() && wish.alias.is_none();
         let hostname = wish.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
         // If the start fails, the next attempt finds the template, and the user the container's log.
-        lock(&host.registry).renew(&self.key, &wish, wish.idle);
+        host.registry.lock().renew(&self.key, &wish, wish.idle);
         let limit = Spares::limit(holder::room(ROOT)?.memory);
         drop(host.with_room(0, 0)?);
         let next_spare = || {
-            let mut registry = lock(&host.registry);
+            let mut registry = host.registry.lock();
             let template = registry.templates.get_mut(&self.key).filter(|_| has_spares)?;
             template.spares.take(limit, Instant::now())
         };
@@ -314,7 +314,7 @@ impl<'a> Session<'a> {
             _ => return Ok(None),
         };
 
-        let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, lock(&host.registry));
+        let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, host.registry.lock());
         if let Some(one) = registry.templates.get_mut(&self.key).filter(|_| has_spares && is_warm) {
             let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
             one.spares
@@ -329,14 +329,14 @@ impl<'a> Session<'a> {
     }
 
     fn gates(&self) -> Result<Arc<[Gate]>, NodeError> {
-        let registry = lock(&self.host.registry);
+        let registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
         Ok(Arc::clone(&branch.ok_or_else(removed)?.server.gates))
     }
 
     /// The old Kafka serves until the new one is proven, so a failure leaves the branch as it was.
     fn reset(&self, name: &str) -> Result<BranchInfo, NodeError> {
-        let mut registry = lock(&self.host.registry);
+        let mut registry = self.host.registry.lock();
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
         branch.detached = branch.detached.map(|_| Instant::now());
         let (gates, wish, key) = (
@@ -351,7 +351,7 @@ impl<'a> Session<'a> {
             backup.ok_or_else(|| failed("the template of the branch has changed").hint("start a new branch"))?;
         let server = self.host.start_behind(gates, &backup, &wish)?;
 
-        let mut registry = lock(&self.host.registry);
+        let mut registry = self.host.registry.lock();
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
         server.open(self.host.java()?, &wish)?;
         let old = std::mem::replace(&mut branch.server, server);
@@ -360,7 +360,7 @@ impl<'a> Session<'a> {
     }
 
     fn settle(&self) -> Result<Adaptations, NodeError> {
-        let registry = lock(&self.host.registry);
+        let registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
         let settling = branch.map(|branch| branch.server.settling(branch.wish.patience));
         drop(registry);
@@ -368,7 +368,7 @@ impl<'a> Session<'a> {
     }
 
     fn detach(&mut self) -> Result<BranchInfo, NodeError> {
-        let mut registry = lock(&self.host.registry);
+        let mut registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get_mut(name));
         let branch = branch.ok_or_else(removed)?;
         branch.detached = Some(Instant::now());
@@ -380,7 +380,7 @@ impl<'a> Session<'a> {
         let server = self
             .branch
             .take()
-            .and_then(|name| lock(&self.host.registry).remove(&name));
+            .and_then(|name| self.host.registry.lock().remove(&name));
         let Some(server) = server else { return false };
         let ran = !server.is_lost();
         let _ = std::thread::Builder::new().spawn(move || drop(server));
@@ -417,7 +417,9 @@ fn removed() -> NodeError {
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         let is_detached = |name: &String| {
-            lock(&self.host.registry)
+            self.host
+                .registry
+                .lock()
                 .branches
                 .get(name)
                 .is_some_and(|branch| branch.detached.is_some())
@@ -426,7 +428,7 @@ impl Drop for Session<'_> {
             self.release();
         }
         self.draft = None;
-        let mut registry = lock(&self.host.registry);
+        let mut registry = self.host.registry.lock();
         registry.lines -= 1;
         if self.is_maker {
             registry.unfinished.remove(&self.key);

@@ -73,11 +73,14 @@ impl Spares {
 
 #[test]
 fn spares_follow_the_requests_that_wait_and_retire_in_a_lull() {
-    static GATE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    static GATE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let (mut spares, now) = (Spares::default(), Instant::now());
     let request = |spares: &mut Spares| {
         spares.take(3, now);
-        spares.refill(|| GATE.lock().ok().map(|_| Server::without_kafka()));
+        spares.refill(|| {
+            let _open = GATE.lock();
+            Some(Server::without_kafka())
+        });
         spares.queue.len()
     };
     let settle = |spares: &Spares| {

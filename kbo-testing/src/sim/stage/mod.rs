@@ -5,7 +5,7 @@ mod restarts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use jiff::SignedDuration;
@@ -15,6 +15,7 @@ use kbo_core::ids::{BackupId, NodeName};
 use kbo_core::ports::clock::Clock;
 use kbo_core::ports::node::LinkProbe;
 use kbo_core::run::cancel::Cancel;
+use parking_lot::Mutex;
 
 use super::centre::Screen;
 use super::executor::{Group, Tasks};
@@ -108,12 +109,8 @@ pub(super) struct StartUnderWay<'a>(&'a Stage, &'a NodeName);
 
 impl Drop for StartUnderWay<'_> {
     fn drop(&mut self) {
-        locked(&self.0.starting).remove(self.1);
+        self.0.starting.lock().remove(self.1);
     }
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Stage {
@@ -158,11 +155,11 @@ impl Stage {
     }
 
     pub(super) fn group_of(&self, node: &NodeName) -> Group {
-        locked(&self.premises)[node].group
+        self.premises.lock()[node].group
     }
 
     pub(super) fn board(&self, node: &NodeName) -> Board {
-        locked(&self.premises)[node].board.clone()
+        self.premises.lock()[node].board.clone()
     }
 
     pub(super) fn host(&self, node: &NodeName, holder: String) -> FakeHost {
@@ -181,20 +178,20 @@ impl Stage {
     }
 
     pub(super) fn connected(&self, node: &NodeName, wire: &Arc<Wire>) {
-        if let Some(premises) = locked(&self.premises).get_mut(node) {
+        if let Some(premises) = self.premises.lock().get_mut(node) {
             premises.wires.retain(|wire| wire.strong_count() > 0);
             premises.wires.push(Arc::downgrade(wire));
         }
     }
 
     pub(super) fn is_away(&self, node: &NodeName) -> bool {
-        locked(&self.premises)[node].away_until > self.clock().elapsed()
+        self.premises.lock()[node].away_until > self.clock().elapsed()
     }
 
     /// Adds a line to the log.
     pub(super) fn say(&self, what: fmt::Arguments<'_>) {
         if let Some(trace) = &self.trace {
-            let mut trace = locked(trace);
+            let mut trace = trace.lock();
             trace.append(&mut self.cluster.world().deeds);
             trace.push((self.cluster.clock().elapsed(), what.to_string()));
         }
@@ -203,14 +200,14 @@ impl Stage {
     /// The whole log, with times.
     pub(super) fn trace(&self) -> Vec<String> {
         let Some(trace) = &self.trace else { return vec![] };
-        let mut trace = locked(trace);
+        let mut trace = trace.lock();
         trace.append(&mut self.cluster.world().deeds);
         let told = |(at, what): &(Duration, String)| format!("{:>12.3} {what}", at.as_secs_f64());
         trace.iter().map(told).collect()
     }
 
     pub(super) fn meddled(&self) -> BTreeMap<NodeName, &'static str> {
-        locked(&self.meddled).clone()
+        self.meddled.lock().clone()
     }
 
     pub(super) fn was_ever_meddled(&self) -> bool {
@@ -218,19 +215,19 @@ impl Stage {
     }
 
     pub(super) fn forget_meddlers(&self) {
-        locked(&self.meddled).clear();
+        self.meddled.lock().clear();
     }
 
     /// Starts an act: this centre works from now on, and these faults occur at its operations.
     pub(super) fn begins(self: &Arc<Self>, centre: Centre, troubles: &[(When, Fault)]) {
-        *locked(&self.centre) = centre;
+        *self.centre.lock() = centre;
         self.store.cuts_short(false);
         self.operations.store(0, Ordering::Relaxed);
         self.voided.store(false, Ordering::Relaxed);
-        *locked(&self.abandoned) = self.store.unfinished();
+        *self.abandoned.lock() = self.store.unfinished();
         self.screen.clear();
-        locked(&self.asked).clear();
-        *locked(&self.planned) = troubles.to_vec();
+        self.asked.lock().clear();
+        *self.planned.lock() = troubles.to_vec();
         self.set_timers(|when| match when {
             When::After(time) => Some(time),
             _ => None,
@@ -239,10 +236,10 @@ impl Stage {
 
     /// Hands the planned faults for which `delay` has an answer over to the clock.
     fn set_timers(self: &Arc<Self>, delay: fn(When) -> Option<Duration>) {
-        locked(&self.planned).retain(|(when, befallen)| {
+        self.planned.lock().retain(|(when, befallen)| {
             let Some(time) = delay(*when) else { return true };
             let (stage, clock, befallen) = (Arc::clone(self), self.clock(), befallen.clone());
-            let mut last_due = locked(&self.last_due);
+            let mut last_due = self.last_due.lock();
             *last_due = last_due.max(clock.elapsed() + time + Duration::from_millis(1));
             self.tasks.spawn(NATURE, async move {
                 clock.sleep(time).await;
@@ -254,14 +251,14 @@ impl Stage {
 
     /// Waits until the timed faults of this act have occurred.
     pub(super) async fn timers(&self) {
-        let left = locked(&self.last_due).saturating_sub(self.clock().elapsed());
+        let left = self.last_due.lock().saturating_sub(self.clock().elapsed());
         if !left.is_zero() {
             self.clock().sleep(left).await;
         }
     }
 
     fn numbered(&self, number: usize) -> NodeName {
-        let premises = locked(&self.premises);
+        let premises = self.premises.lock();
         let names: Vec<&NodeName> = premises.keys().collect();
         names[number % names.len()].clone()
     }
@@ -270,7 +267,7 @@ impl Stage {
     pub(super) fn operation(self: &Arc<Self>, node: &NodeName, operation: Operation) -> Fate {
         self.say(format_args!("{node}: {}", operation.name()));
         let nth = {
-            let mut asked = locked(&self.asked);
+            let mut asked = self.asked.lock();
             let count = asked.entry(operation).or_default();
             *count += 1;
             *count - 1
@@ -279,7 +276,7 @@ impl Stage {
     }
 
     pub(super) fn start_under_way<'a>(&'a self, node: &'a NodeName) -> StartUnderWay<'a> {
-        locked(&self.starting).insert(node.clone());
+        self.starting.lock().insert(node.clone());
         StartUnderWay(self, node)
     }
 
@@ -292,7 +289,7 @@ impl Stage {
         let number = When::Number(self.operations.fetch_add(1, Ordering::Relaxed));
         let is_due = |when: &When| *when == number || Some(*when) == nth;
         let due: Vec<Fault> = {
-            let mut planned = locked(&self.planned);
+            let mut planned = self.planned.lock();
             let due = planned.iter().filter(|(when, _)| is_due(when));
             let due = due.map(|(_, what)| what.clone()).collect();
             planned.retain(|(when, _)| !is_due(when));
@@ -391,15 +388,15 @@ impl Stage {
                 });
             }
             FaultKind::StoreFull => self.store.full_after(40),
-            FaultKind::Interrupt => locked(&self.centre).cancel.ask(),
-            FaultKind::CentreDies => self.tasks.kill(locked(&self.centre).group),
+            FaultKind::Interrupt => self.centre.lock().cancel.ask(),
+            FaultKind::CentreDies => self.tasks.kill(self.centre.lock().group),
             FaultKind::CentreFrozen(time) => self.freeze_centre(time),
             FaultKind::NeverInSync(time) => self.for_a_while(&node, time, |node, on| {
                 node.in_sync_after = (!on).then_some(Duration::from_secs(3));
             }),
             FaultKind::CentreLosesPower => {
                 self.mute_all();
-                self.tasks.kill(locked(&self.centre).group);
+                self.tasks.kill(self.centre.lock().group);
             }
         }
     }
@@ -413,7 +410,7 @@ impl Stage {
     /// backup is void.
     fn note_void(&self, node: &NodeName) {
         // Until its backup has begun, the act recovers earlier runs.
-        let is_old = |id: &BackupId| locked(&self.abandoned).contains(id);
+        let is_old = |id: &BackupId| self.abandoned.lock().contains(id);
         if self.store.unfinished().iter().all(is_old) {
             return;
         }
@@ -432,7 +429,7 @@ impl Stage {
 
     /// Ends all lasting faults.
     pub(super) fn mend(&self) {
-        for premises in locked(&self.premises).values_mut() {
+        for premises in self.premises.lock().values_mut() {
             premises.away_until = Duration::ZERO;
         }
         self.cluster.with_all(|node| {
@@ -444,12 +441,12 @@ impl Stage {
             node.stop_takes = Duration::from_secs(if node.is_broker() { 8 } else { 1 });
         });
         self.store.full_after(1 << 40);
-        locked(&self.planned).clear();
+        self.planned.lock().clear();
     }
 
     fn each_wire(&self, node: &NodeName, deed: impl Fn(&Arc<Wire>)) {
         let wires: Vec<Arc<Wire>> = {
-            let premises = locked(&self.premises);
+            let premises = self.premises.lock();
             premises[node].wires.iter().filter_map(Weak::upgrade).collect()
         };
         wires.iter().for_each(deed);
@@ -461,7 +458,7 @@ impl Stage {
     }
 
     fn away(&self, node: &NodeName, until: Duration) {
-        if let Some(premises) = locked(&self.premises).get_mut(node) {
+        if let Some(premises) = self.premises.lock().get_mut(node) {
             premises.away_until = premises.away_until.max(until);
         }
         self.cluster
@@ -470,7 +467,7 @@ impl Stage {
 
     fn meddle(&self, node: &NodeName, what: &'static str) {
         self.was_meddled.store(true, Ordering::Relaxed);
-        locked(&self.meddled).insert(node.clone(), what);
+        self.meddled.lock().insert(node.clone(), what);
     }
 
     /// A node that was down does not count as meddled with: kbo can tell what happened, so it has to report it.
@@ -484,7 +481,7 @@ impl Stage {
             .cluster
             .with(node.as_str(), |node| now < node.since + UNTIL_THE_LOOK);
         // No engine starts a container on condition that nobody has touched it since the last look.
-        let is_unseen = is_unseen || locked(&self.starting).contains(node);
+        let is_unseen = is_unseen || self.starting.lock().contains(node);
         // After a reboot nothing keeps systemd from forgetting a service.
         let is_unseen = is_unseen
             || self.cluster.with(node.as_str(), |node| {
@@ -518,7 +515,7 @@ impl Stage {
     }
 
     fn freeze_centre(self: &Arc<Self>, time: Duration) {
-        let group = locked(&self.centre).group;
+        let group = self.centre.lock().group;
         // Its connections stay open without transferring anything.
         if time > SILENCE {
             self.mute_all();
@@ -535,7 +532,7 @@ impl Stage {
 
     /// Mutes all connections to all nodes.
     fn mute_all(self: &Arc<Self>) {
-        let all: Vec<NodeName> = locked(&self.premises).keys().cloned().collect();
+        let all: Vec<NodeName> = self.premises.lock().keys().cloned().collect();
         all.iter().for_each(|node| self.each_wire(node, |wire| wire.mute(self)));
     }
 
@@ -550,7 +547,7 @@ impl Stage {
 
     /// Takes the cluster as it is. A node that has fallen may still be started by a lease that its run could not end.
     pub(super) fn as_found(&self) {
-        let premises = locked(&self.premises);
+        let premises = self.premises.lock();
         let leased = premises
             .iter()
             .filter(|(_, premises)| !premises.board.leases().is_empty());
@@ -565,7 +562,7 @@ impl Stage {
     /// All leases and work folders that are left.
     pub(super) fn leftovers(&self) -> Vec<String> {
         let mut left = self.cluster.leftovers();
-        for (name, premises) in &*locked(&self.premises) {
+        for (name, premises) in &*self.premises.lock() {
             let leases = premises.board.leases();
             left.extend(
                 leases

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kbo_core::ids::NodeName;
 use kbo_core::ports::clock::Clock;
 
-use super::{NATURE, Stage, locked};
+use super::{NATURE, Stage};
 
 impl Stage {
     /// All processes on the node die. Its container restarts according to its restart policy.
@@ -14,7 +14,7 @@ impl Stage {
         self.meddle(node, "its machine has rebooted");
         let until = self.clock().elapsed() + time;
         self.away(node, until);
-        if let Some(premises) = locked(&self.premises).get_mut(node) {
+        if let Some(premises) = self.premises.lock().get_mut(node) {
             premises.off_until = premises.off_until.max(until);
         }
         self.tasks.kill(self.group_of(node));
@@ -32,7 +32,7 @@ impl Stage {
         self.tasks.spawn(NATURE, async move {
             clock.sleep(time).await;
             // A later reboot is under way, and starts the containers at its own end.
-            if locked(&stage.premises)[&node].off_until > clock.elapsed() {
+            if stage.premises.lock()[&node].off_until > clock.elapsed() {
                 return;
             }
             stage.meddle(&node, "its engine has started it");

@@ -1,9 +1,10 @@
 //! The agent's way from its helper container to the engine. A socket may be forwarded, and its path then be missing on the engine's machine,
 //! or dead, or another engine's. So the agent tests the one that it gets, and the carrier has others to try.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kbo_core::ports::node::NodeError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::inside::NAME_VARIABLE;
 
@@ -18,7 +19,7 @@ pub(super) struct Ways(Arc<Mutex<Vec<String>>>);
 
 impl Ways {
     pub(super) fn sockets(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Puts the first one last. It stays in the list, since an engine that restarts is dead for a moment too.

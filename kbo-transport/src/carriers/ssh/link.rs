@@ -2,9 +2,11 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 use super::socket::Socket;
 
@@ -68,24 +70,19 @@ impl Link {
     /// Sleeps for `duration`, or until the connection is dropped.
     pub(super) fn pause(&self, duration: Duration) {
         let end = Instant::now() + duration;
-        let mut guard = self.stopping.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.stopping.0.lock();
         while !self.stopped() {
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return;
             }
-            guard = self
-                .stopping
-                .1
-                .wait_timeout(guard, left)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            self.stopping.1.wait_for(&mut guard, left);
         }
     }
 
     /// Sets the socket that blocking calls use from now on; `None` if there are no more blocking calls.
     pub(super) fn blocks_on(&self, socket: Option<Socket>) {
-        let mut slot = self.blocking_on.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.blocking_on.lock();
         if let (Some(socket), true) = (&socket, self.stopped()) {
             socket.shut();
         }
@@ -94,12 +91,12 @@ impl Link {
 
     /// Stores the reason why the connection failed, for the next read or write.
     pub(super) fn fail(&self, error: &io::Error) {
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some((error.kind(), error.to_string()));
+        *self.failure.lock() = Some((error.kind(), error.to_string()));
     }
 
     /// The reason why the connection failed, if it did.
     pub(super) fn failure(&self) -> Option<io::Error> {
-        let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = self.failure.lock();
         failure.as_ref().map(|(kind, text)| io::Error::new(*kind, text.clone()))
     }
 
@@ -137,10 +134,10 @@ impl Drop for Guard {
         let link = &self.0;
         link.stop.store(true, Ordering::SeqCst);
         // Taking the lock ensures that a thread that is about to pause sees the flag or the notification.
-        drop(link.stopping.0.lock().unwrap_or_else(PoisonError::into_inner));
+        drop(link.stopping.0.lock());
         link.stopping.1.notify_all();
         link.ring();
-        if let Some(socket) = &*link.blocking_on.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(socket) = &*link.blocking_on.lock() {
             socket.shut();
         }
     }

@@ -6,8 +6,9 @@
 //! is the same file for all of them.
 
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::link::Link;
 
@@ -38,10 +39,7 @@ impl Turn {
                 *begun += 1;
                 return Some(Self(server));
             }
-            under_way = ENDED
-                .wait_timeout(under_way, LOOK)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            ENDED.wait_for(&mut under_way, LOOK);
         }
         None
     }
@@ -62,7 +60,7 @@ impl Drop for Turn {
 }
 
 fn lock() -> MutexGuard<'static, BTreeMap<Server, usize>> {
-    UNDER_WAY.lock().unwrap_or_else(PoisonError::into_inner)
+    UNDER_WAY.lock()
 }
 
 #[cfg(test)]

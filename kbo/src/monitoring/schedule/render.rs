@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kbo_core::backups::last_run::RunKind;
+use kbo_core::container::service::unit_words;
 use kbo_core::plan::Mode;
 
 use super::Schedule;
@@ -308,24 +309,10 @@ pub(super) fn writable_in(service: &str) -> Vec<(PathBuf, bool)> {
             !word.starts_with('-'),
         )
     };
-    lists.flat_map(unit_words).map(folder).collect()
-}
-
-/// Reads words that [`unit_word`] has written.
-fn unit_words(list: &str) -> Vec<String> {
-    let (mut words, mut word, mut is_quoted) = (vec![], String::new(), false);
-    let mut characters = list.chars();
-    while let Some(c) = characters.next() {
-        match c {
-            '"' => is_quoted = !is_quoted,
-            '\\' | '%' => word.extend(characters.next()),
-            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
-            c => word.push(c),
-        }
-    }
-    words.push(word);
-    words.retain(|word| !word.is_empty());
-    words
+    lists
+        .flat_map(|list| unit_words(&list.replace("%%", "%")))
+        .map(folder)
+        .collect()
 }
 
 /// Quotes a word for a unit file if necessary, and escapes specifiers. `$` is special in commands only.

@@ -1,12 +1,12 @@
 //! Writes records, and notes where Kafka has put them.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kbo_core::run::report::Outcome;
 use kbo_kafka::files::records::{Record, records_of};
 use kbo_kafka::remote::{Delivery, Producer, Remote};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::map::{Map, Place};
 use super::tail::{Fetched, Tail, fingerprint};
@@ -82,7 +82,7 @@ impl<'a> Shared<'a> {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Sending<'a>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Writes a record of partition `from` to partition `to`, unless it is there already. Waits while too much is under way. Returns whether

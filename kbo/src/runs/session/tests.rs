@@ -6,8 +6,6 @@ mod doubts;
 mod modes;
 mod names;
 
-use std::sync::{Mutex, PoisonError};
-
 use kbo_archive::store::{ProcessStore, StoreProgram, Wanted};
 use kbo_core::backups::retention::Policies;
 use kbo_core::inventory::Dataset;
@@ -15,6 +13,7 @@ use kbo_core::manifest::BackupKind;
 use kbo_core::orchestrator::Orchestrator;
 use kbo_core::run::cancel::Cancel;
 use kbo_testing::{FakeCluster, MemoryStore, MockNodeTransport, Shape};
+use parking_lot::Mutex;
 
 use super::*;
 use crate::catalog::stores::Stores;
@@ -29,7 +28,7 @@ const CONFIG: &str = "[cluster]\nname = 'fake'\n[storage]\ncold = '/nowhere'\n[d
 type EventLog = Arc<Mutex<Vec<&'static str>>>;
 
 fn told(told: &EventLog) -> Vec<&'static str> {
-    std::mem::take(&mut *told.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut *told.lock())
 }
 
 fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
@@ -44,7 +43,7 @@ fn opened(fake: &FakeCluster, store: &MemoryStore) -> (Cluster, EventLog) {
             Event::Settled { .. } => "settled",
             _ => return,
         };
-        heard.lock().unwrap_or_else(PoisonError::into_inner).push(word);
+        heard.lock().push(word);
     };
     (opened_with(CONFIG, fake.orchestrator(store, None), watch), told)
 }
@@ -230,7 +229,7 @@ async fn who_waits_for_the_lock_is_told_so_and_gets_it() {
     let first = cluster.lock("first").await.unwrap();
     let how = Locking::new("second").wait(Duration::from_secs(30));
     let (second, ()) = tokio::join!(cluster.lock_as(how), async {
-        while events.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+        while events.lock().is_empty() {
             tokio::task::yield_now().await;
         }
         first.release().await;

@@ -16,9 +16,8 @@ pub(crate) struct Unreadable {
     pub(super) why: String,
 }
 
-/// The lines with content. Skips comments (`#` or `;`), a byte order mark and foreign line ends.
+/// The lines with content. Skips comments (`#` or `;`).
 pub(super) fn lines(text: &str) -> Result<Vec<(usize, IniLine<'_>)>, Unreadable> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = vec![];
     for (index, line) in text.lines().enumerate() {
         let number = index + 1;
@@ -158,8 +157,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_marks_and_line_ends_of_other_systems_are_nothing() {
-        let text = "\u{feff}# c\r\n; c\r\n\r\n [a] # c\r\nX = 1\r\n";
+    fn comments_and_line_ends_of_other_systems_are_nothing() {
+        let text = "# c\r\n; c\r\n\r\n [a] # c\r\nX = 1\r\n";
         assert_eq!(
             lines(text).unwrap(),
             [(4, IniLine::Section("a")), (5, IniLine::Text("X = 1"))]

@@ -50,7 +50,7 @@ impl Source {
     pub fn new(name: impl Into<String>, text: impl Into<String>, scope: Scope) -> Self {
         Self {
             name: name.into(),
-            text: text.into(),
+            text: kbo_disk::regular::plain(text.into()),
             scope,
         }
     }
@@ -249,7 +249,7 @@ fn detect(source: &Source) -> Result<Format, ImportError> {
         let hint = "use the config.ini of the Bash tool, an Ansible inventory (INI or YAML), or the folder of one";
         ImportError::new(&source.name, line, "neither a config.ini nor an inventory", hint)
     };
-    let text = source.text.strip_prefix('\u{feff}').unwrap_or(&source.text);
+    let text = &source.text;
     if text.starts_with("$ANSIBLE_VAULT") {
         let hint = "decrypt the file first, for example with `ansible-vault view`";
         let why = "encrypted by ansible-vault: kbo does not read secrets";

@@ -60,7 +60,7 @@ enum Open {
 
 /// Parses a file, which must contain a single document.
 pub(crate) fn parse(text: &str) -> Result<Value, Unreadable> {
-    let mut parser = Parser::new_from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let mut parser = Parser::new_from_str(text);
     let mut tree = TreeBuilder::default();
     loop {
         let (event, mark) = parser.next_token().map_err(|error| Unreadable {

@@ -1,12 +1,20 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import type { Socket } from "node:net";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 
 /** kbo removes the branch when this command ends, which it does with its input, and so with this process. */
-const HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?TMPDIR is not writable}"; read -r _ || true';
+const HOLD = ': "${KBO_STATE_DIR:?TMPDIR is not writable}"; printf "%s\\n" "$KBO_BRANCH"; read -r _ || true';
+
+/** The line that it prints. */
+interface Told {
+  endpoints: { service: string; address: string }[];
+  state_dir: string;
+}
 
 /** A running Kafka that nobody else uses. */
 export interface Branch extends AsyncDisposable {
@@ -62,22 +70,17 @@ export async function branch(seed?: string | URL, { options = [], cwd }: BranchS
     process.stderr.write(newMessages());
   };
 
-  const lines = new Promise<string[]>((resolve) => {
-    let output = "";
-    child.stdout.setEncoding("utf8").on("data", (text: string) => {
-      output += text;
-      if (output.split("\n").length > 2) {
-        resolve(output.split("\n"));
-      }
-    });
-  });
-  const [bootstrapServers, stateDir] = await Promise.race([lines, exit.then(() => [])]);
-  if (!bootstrapServers || !stateDir) {
+  const line = once(createInterface(child.stdout), "line") as Promise<[string]>;
+  const [text] = await Promise.race([line, exit.then(() => [])]);
+  const told = text ? (JSON.parse(text) as Told) : undefined;
+  const address = (service: string): string | undefined => told?.endpoints.find((one) => one.service === service)?.address;
+  const bootstrapServers = address("kafka");
+  if (!told || !bootstrapServers) {
     await close();
     throw new KboError("kbo has started no branch", 0);
   }
   process.stderr.write(newMessages());
   // A branch that a test forgets must not keep the process alive.
   handles.forEach((handle) => handle.unref());
-  return { bootstrapServers, stateDir, close, [Symbol.asyncDispose]: close };
+  return { bootstrapServers, stateDir: told.state_dir, close, [Symbol.asyncDispose]: close };
 }

@@ -1,5 +1,6 @@
 """A private Kafka for a test, from a seed file, a backup, or empty."""
 
+import json
 import os
 import sys
 import tempfile
@@ -15,7 +16,7 @@ from weakref import WeakSet
 __all__ = ["Branch", "KboError", "branch", "program"]
 
 # kbo removes the branch when this command ends, which it does with its input, and so with this process.
-_HOLD = 'printf "%s\\n" "$KAFKA_BOOTSTRAP_SERVERS" "${KBO_STATE_DIR:?TMPDIR is not writable}"; read -r _ || true'
+_HOLD = ': "${KBO_STATE_DIR:?TMPDIR is not writable}"; printf "%s\\n" "$KBO_BRANCH"; read -r _ || true'
 _inputs: WeakSet[IO[bytes]] = WeakSet()
 
 
@@ -82,20 +83,22 @@ def branch(
         assert process.stdout is not None
         _inputs.add(process.stdin)
         try:
-            address, state_dir = (os.fsdecode(process.stdout.readline()).rstrip("\n") for _ in range(2))
+            line = process.stdout.readline()
         except BaseException:
             # A test's timeout should not have to wait for Kafka's start.
             process.terminate()
             raise
-        if state_dir:
+        if line:
             messages.seek(0)
             sys.stderr.write(messages.read())
             messages.seek(0)
             messages.truncate()
-            yield Branch(address, Path(state_dir))
+            told = json.loads(line)
+            addresses = {endpoint["service"]: endpoint["address"] for endpoint in reversed(told["endpoints"])}
+            yield Branch(addresses["kafka"], Path(told["state_dir"]))
         process.stdin.close()
         process.wait()
         messages.seek(0)
-        if process.returncode != 0 or not state_dir:
+        if process.returncode != 0 or not line:
             raise KboError(messages.read().strip() or f"kbo has ended with {process.returncode}", process.returncode)
         sys.stderr.write(messages.read())

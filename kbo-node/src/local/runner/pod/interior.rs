@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{MutexGuard, PoisonError};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_kafka::settings::config::NodeKafkaConfig;
 use kbo_kafka::settings::provider::OF_KUBERNETES;
 use kbo_transport::kubernetes::{PodObject, Server, Shell, TOKEN, items, text};
+use parking_lot::MutexGuard;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use zeroize::Zeroizing;
@@ -41,7 +41,7 @@ impl Interior {
 
 impl Pod {
     pub(super) fn running(&self) -> MutexGuard<'_, Option<String>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     pub(super) async fn shell(&self) -> Result<Shell, NodeError> {

@@ -7,7 +7,6 @@ mod power;
 mod record;
 mod starters;
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -19,10 +18,11 @@ use kbo_core::ports::node::{
 };
 use kbo_transport::agent::spec::NodeSpec;
 use kbo_transport::kubernetes::{Api, JobSpec, Need, PodObject, Sign, StatefulSet, text};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
-use super::engine::{Engine, Inspected};
+use super::engine::{ContainerEngine, Inspected, Runtime};
 use super::stopping::Cue;
 
 /// The pod of a node, and those that replace it.
@@ -104,15 +104,10 @@ impl Pod {
         };
         Ok((set.planned(self.name()), state))
     }
-
-    fn unsupported<T>(&self) -> Result<T, NodeError> {
-        let text = format!("{} is a pod: kbo neither creates nor removes it", self.name());
-        Err(NodeError::new(NodeErrorKind::State, text))
-    }
 }
 
 #[async_trait]
-impl Engine for Pod {
+impl Runtime for Pod {
     async fn facts(&self) -> Result<EngineFacts, NodeError> {
         let ask = async || {
             self.check_rights(Need::Agent).await?;
@@ -220,27 +215,8 @@ impl Engine for Pod {
         }))
     }
 
-    async fn image(&self, _image: &str) -> Result<Option<Value>, NodeError> {
-        self.unsupported()
-    }
-
-    async fn pull(&self, _image: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn create(&self, _pod: &str, _body: &Value) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn rename(&self, _from: &str, _to: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn remove(&self, _pod: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn run_once(&self, _pod: &str, _body: &Value) -> Result<(i64, String), NodeError> {
-        self.unsupported()
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
+        let text = format!("{} is a pod: kbo neither creates nor removes it", self.name());
+        Err(NodeError::new(NodeErrorKind::State, text))
     }
 }

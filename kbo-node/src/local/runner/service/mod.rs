@@ -35,7 +35,7 @@ use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
-use super::engine::{Engine, Inspected};
+use super::engine::{ContainerEngine, Inspected, Runtime};
 use super::processes::Processes;
 use super::stopping::Cue;
 
@@ -233,11 +233,6 @@ impl Service {
         let lines = output(&mut command, QUESTION).await.ok()?;
         Some(lines.lines().rev().collect::<Vec<_>>().join("\n"))
     }
-
-    fn unsupported<T>(&self) -> Result<T, NodeError> {
-        let text = format!("{} is a service: kbo neither creates nor removes it", self.unit);
-        Err(NodeError::new(NodeErrorKind::State, text))
-    }
 }
 
 /// Kafka's server with its arguments: as it runs, or else as the unit's command will start it.
@@ -262,7 +257,7 @@ pub(crate) fn jaas_file(env: &[(String, String)]) -> Option<String> {
 }
 
 #[async_trait]
-impl Engine for Service {
+impl Runtime for Service {
     async fn facts(&self) -> Result<EngineFacts, NodeError> {
         let shown = Systemctl::default().call(&["--version"], QUESTION).await;
         let shown = shown.map_err(|why| {
@@ -446,27 +441,8 @@ impl Engine for Service {
         Ok(Some(json!({ "State": state, "NotStarted": cause })))
     }
 
-    async fn image(&self, _image: &str) -> Result<Option<Value>, NodeError> {
-        self.unsupported()
-    }
-
-    async fn pull(&self, _image: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn create(&self, _unit: &str, _body: &Value) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn rename(&self, _from: &str, _to: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn remove(&self, _unit: &str) -> Result<(), NodeError> {
-        self.unsupported()
-    }
-
-    async fn run_once(&self, _unit: &str, _body: &Value) -> Result<(i64, String), NodeError> {
-        self.unsupported()
+    fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
+        let text = format!("{} is a service: kbo neither creates nor removes it", self.unit);
+        Err(NodeError::new(NodeErrorKind::State, text))
     }
 }

@@ -4,9 +4,10 @@
 //! at its next heartbeat, when the others have taken the quorum with them. Their requests arrive together, but each agent takes its own
 //! time to write the lease and to find Kafka.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// Time from the request to the signal, in which every agent gets ready.
@@ -19,7 +20,7 @@ pub(crate) struct Cue(Arc<Mutex<Option<Instant>>>);
 impl Cue {
     /// The request has just arrived.
     pub(in crate::local) fn set(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + LEAD);
+        *self.0.lock() = Some(Instant::now() + LEAD);
     }
 
     pub(in crate::local) async fn reached(&self) {
@@ -27,7 +28,7 @@ impl Cue {
     }
 
     pub(in crate::local) async fn passed_by(&self, time: Duration) {
-        let moment = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let moment = *self.0.lock();
         if let Some(moment) = moment {
             sleep_until(moment + time).await;
         }

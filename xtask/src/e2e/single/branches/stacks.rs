@@ -65,7 +65,7 @@ impl<'a> Stack<'a> {
         let (node, beside) = (self.0.node, format!("--filter=network={}", self.network()));
         let door = node.docker(&["ps", "--format={{.Names}}", "--filter=label=kbo.forwards", &beside])?;
         let (host, _) = door
-            .split_once("-door-")
+            .split_once("-address-")
             .context("no container has the branch's name")?;
         let mounts = "--format={{range .Mounts}}{{.Name}} {{end}}";
         let volumes = node.docker(&["inspect", mounts, host, door.trim()])?;

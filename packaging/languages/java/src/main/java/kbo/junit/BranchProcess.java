@@ -8,15 +8,18 @@ import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 
 /** A running {@code kbo branch}. */
 final class BranchProcess {
     /** kbo removes the branch when this command ends, which it does with its input, and so with this JVM. */
     private static final String HOLD =
-        "printf '%s\\n' \"$KAFKA_BOOTSTRAP_SERVERS\" \"${KBO_STATE_DIR:?TMPDIR is not writable}\"; read -r _ || true";
+        ": \"${KBO_STATE_DIR:?TMPDIR is not writable}\"; printf '%s\\n' \"$KBO_BRANCH\"; read -r _ || true";
 
-    final String address;
+    /** The address of each service. */
+    final Map<String, String> addresses = new HashMap<>();
     final Path stateDir;
     private final Process process;
     private final InputStream messages;
@@ -34,13 +37,17 @@ final class BranchProcess {
         }
         var output = process.inputReader(UTF_8);
         awaitOutput(output);
-        address = output.readLine();
-        String state = output.readLine();
-        if (state == null) {
+        String line = output.readLine();
+        if (line == null) {
             end();
             throw new KboException("kbo has started no branch", 0);
         }
-        stateDir = Path.of(state);
+        var told = (Map<?, ?>) Json.parse(line);
+        for (Object one : (List<?>) told.get("endpoints")) {
+            var endpoint = (Map<?, ?>) one;
+            addresses.putIfAbsent((String) endpoint.get("service"), (String) endpoint.get("address"));
+        }
+        stateDir = Path.of((String) told.get("state_dir"));
         System.err.print(newMessages());
     }
 

@@ -58,7 +58,7 @@ public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback,
 
     /** The value for {@code bootstrap.servers}. */
     public String bootstrapServers() {
-        return running().address;
+        return running().addresses.get("kafka");
     }
 
     /** An empty folder for the {@code state.dir} of Kafka Streams. It goes with the branch. */

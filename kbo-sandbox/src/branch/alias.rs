@@ -1,10 +1,5 @@
 //! A fixed address of one branch that its host cannot have: a name on another network, or a port that the engine has to forward.
-//!
-//! A door is a container with that address. It shares the host's volume, and passes each connection through a socket in there, so it works
-//! in whatever network the host is. Its first connection is its lifeline, which the host closes when the branch is removed.
-
-#[cfg(target_os = "linux")]
-pub(crate) mod server;
+//! A [`Proxy`] has that address.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,19 +7,15 @@ use std::time::{Duration, Instant};
 
 use bollard::models::ContainerInspectResponse;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
-use kbo_transport::carriers::unique_tag;
 use kbo_transport::engine_api::containers;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Hosts;
-use super::forwarder::LABEL;
 use super::hosts::PAUSE;
-use crate::drill::sandbox::body;
+use super::proxy::{self, Proxy, Upstream};
 
-/// The variable that makes the host's program a door. It has the [`AliasProxy`], as JSON.
-pub(super) const VARIABLE: &str = "KBO_DOOR";
-/// Time for the door of a branch that was just removed to give up its address.
+/// Time for the proxy of a branch that was just removed to give up its address.
 const LEAVING: Duration = Duration::from_secs(5);
 
 /// A name and a port on a network of the engine.
@@ -54,11 +45,11 @@ impl Alias {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct AliasProxy {
-    socket: PathBuf,
-    port: u16,
+pub(super) struct FixedAddress {
+    pub(super) socket: PathBuf,
+    pub(super) port: u16,
     /// Without one, the engine forwards the port.
-    alias: Option<Alias>,
+    pub(super) alias: Option<Alias>,
 }
 
 impl Hosts {
@@ -112,40 +103,41 @@ impl Hosts {
     }
 
     /// `interface` is where the engine listens if it forwards the port.
-    pub(super) async fn open_door(
+    pub(super) async fn open_address(
         &self,
         host: &ContainerInspectResponse,
-        door: &AliasProxy,
+        fixed: &FixedAddress,
         interface: Ipv4Addr,
         program: &Path,
     ) -> Result<(), NodeError> {
-        let [id, name, image] = [&host.id, &host.name, &host.image].map(|text| text.as_deref().unwrap_or_default());
-        let mut body = body((LABEL, id), image);
-        body["Env"] = json!([format!("{VARIABLE}={}", json!(door))]);
-        body["HostConfig"]["VolumesFrom"] = json!([id]);
-        body["HostConfig"]["CapDrop"] = json!(["NET_RAW"]);
-        if let Some(alias) = &door.alias {
+        let socket = Upstream::Socket(fixed.socket.clone());
+        let proxy = Proxy {
+            routes: vec![(fixed.port, socket.clone())],
+            lifeline: socket,
+        };
+        let mut body = proxy.body(host);
+        body["HostConfig"]["VolumesFrom"] = json!([host.id]);
+        if let Some(alias) = &fixed.alias {
             self.check_alias(alias).await?;
             body["HostConfig"]["NetworkMode"] = json!(alias.network);
             body["NetworkingConfig"]["EndpointsConfig"][&alias.network] = json!({ "Aliases": [alias.hostname] });
         } else {
-            let port = format!("{}/tcp", door.port);
-            body["HostConfig"]["NetworkMode"] = json!("bridge");
+            let port = format!("{}/tcp", fixed.port);
             body["ExposedPorts"][&port] = json!({});
             body["HostConfig"]["PortBindings"][&port] =
-                json!([{ "HostIp": interface, "HostPort": door.port.to_string() }]);
+                json!([{ "HostIp": interface, "HostPort": fixed.port.to_string() }]);
         }
         let is_taken = |error: &NodeError| matches!(error.cause, Some(Cause::InUse | Cause::PortAllocated));
         let begun = Instant::now();
         loop {
-            let name = format!("{}-door-{:.8}", name.trim_start_matches('/'), unique_tag());
+            let name = proxy::name(host, "address");
             match self
                 .engine
                 .run_detached(&name, body.clone(), program, "branch-agent")
                 .await
             {
                 Err(error) if is_taken(&error) && begun.elapsed() < LEAVING => tokio::time::sleep(PAUSE).await,
-                Err(error) if is_taken(&error) => return Err(taken(door.port)),
+                Err(error) if is_taken(&error) => return Err(taken(fixed.port)),
                 ran => return ran,
             }
         }
