@@ -34,17 +34,12 @@ pub(crate) fn width() -> usize {
         .map_or(USUAL, |width| width.max(NARROWEST))
 }
 
-/// Moves each of these hints out of its parentheses, to a line of its own below the line that had it.
-pub(crate) fn with_hints<'a>(text: &str, hints: impl IntoIterator<Item = &'a Option<String>>) -> String {
-    let mut lines: Vec<(String, String)> = text.split('\n').map(|line| (line.to_owned(), String::new())).collect();
-    for hint in hints.into_iter().flatten() {
-        let inline = format!(" ({hint})");
-        for (line, below) in lines.iter_mut().filter(|(line, _)| line.contains(&inline)) {
-            *line = line.replace(&inline, "");
-            below.push_str(&format!("\n  hint: {hint}"));
-        }
+/// A text with its hint on a line below.
+pub(crate) fn with_hint(text: String, hint: Option<&str>) -> String {
+    match hint {
+        Some(hint) => format!("{text}\n  hint: {hint}"),
+        None => text,
     }
-    Vec::from_iter(lines.into_iter().map(|(line, below)| line + &below)).join("\n")
 }
 
 /// Breaks the lines that are longer than `width`. Paths and commands stay whole, even if they are longer.
@@ -149,14 +144,13 @@ mod tests {
 
     #[test]
     fn a_long_result_has_its_details_causes_and_hints_below() {
-        let hint = Some("see `docker logs kafka` for the reason, then run `kbo start kafka`".to_owned());
-        let text = format!(
-            "backup 20261122T030000Z failed and THE CLUSTER NEEDS MANUAL INTERVENTION: start kafka: its container has exited again ({}); \
+        let hint = "see `docker logs kafka` for the reason, then run `kbo start kafka`";
+        let text = String::from(
+            "backup 20261122T030000Z failed and THE CLUSTER NEEDS MANUAL INTERVENTION: start kafka: its container has exited again; \
              down: kafka; run `kbo status`, then `kbo recover`",
-            hint.as_ref().unwrap()
         );
         assert_eq!(
-            broken(&with_hints(&text, [&hint, &None]), 100),
+            broken(&with_hint(text.clone(), Some(hint)), 100),
             "backup 20261122T030000Z failed and THE CLUSTER NEEDS MANUAL INTERVENTION:\n  \
              start kafka: its container has exited again\n  \
              down: kafka\n  \

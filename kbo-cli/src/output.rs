@@ -72,7 +72,9 @@ pub(crate) fn report_to_parent(text: &str) {
 
 /// A finding with its weight, and with its hint below.
 pub(crate) fn finding(finding: &kbo::types::Finding) -> String {
-    crate::layout::with_hints(&finding.weighed(), [&finding.hint])
+    let mut bare = finding.clone();
+    let hint = bare.hint.take();
+    crate::layout::with_hint(bare.weighed(), hint.as_deref())
 }
 
 /// Prints a line on stdout, each piece in its tone.

@@ -37,7 +37,7 @@ pub(crate) fn has_colours(stream: &impl IsTerminal) -> bool {
 
 /// Whether the environment allows colours.
 pub(crate) fn are_wanted() -> bool {
-    let is_refused = std::env::var_os("NO_COLOR").is_some_and(|wish| !wish.is_empty());
+    let is_refused = std::env::var_os("NO_COLOR").is_some_and(|wanted| !wanted.is_empty());
     !is_refused && !is_monochrome(&std::env::var("TERM").unwrap_or_default())
 }
 

@@ -51,7 +51,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// One of the two sets of directories of a node.
+/// A set of directories of a node or a companion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dataset {
@@ -59,6 +59,9 @@ pub enum Dataset {
     Config,
     /// Kafka's `log.dirs`.
     Data,
+    /// The local state of a companion's Kafka Streams applications. No backup has it, and a restore sets it aside.
+    #[serde(rename = "streams_state")]
+    StreamsState,
 }
 
 impl fmt::Display for Dataset {
@@ -66,6 +69,7 @@ impl fmt::Display for Dataset {
         f.write_str(match self {
             Dataset::Config => "config",
             Dataset::Data => "data",
+            Dataset::StreamsState => "the Streams state",
         })
     }
 }
@@ -101,6 +105,7 @@ impl Node {
     pub fn dirs(&self, dataset: Dataset) -> Vec<String> {
         match dataset {
             Dataset::Config => self.config.iter().chain(self.other_config.values()).cloned().collect(),
+            Dataset::StreamsState => vec![],
             Dataset::Data => self.data.clone(),
         }
     }
@@ -109,6 +114,7 @@ impl Node {
     /// with Kafka's properties.
     pub fn dir_names(&self, dataset: Dataset) -> Vec<Option<String>> {
         match dataset {
+            Dataset::StreamsState => vec![],
             Dataset::Config => (self.config.iter().map(|_| None))
                 .chain(self.other_config.keys().cloned().map(Some))
                 .collect(),

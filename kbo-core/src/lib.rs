@@ -19,6 +19,7 @@ pub mod backups;
 pub mod config;
 pub mod container;
 pub mod deploy;
+pub mod flaw;
 pub mod ids;
 pub mod inventory;
 pub mod manifest;

@@ -14,7 +14,7 @@ use kbo_transport::engine_api::containers::environment;
 use kbo_transport::engine_api::mounted::overlap;
 use kbo_transport::survey::judge::{InspectedContainer, InspectedMount};
 use kbo_transport::survey::{
-    Answer, Ignored, Place, Survey, Surveyed, SurveyedService, VERSION, judge, mounts, of_engine,
+    Answer, Ignored, NoNode, Place, Survey, Surveyed, SurveyedService, VERSION, judge, mounts, of_engine,
 };
 use kbo_transport::systemd::systemctl::Systemctl;
 
@@ -53,11 +53,7 @@ async fn add(survey: &mut Survey) -> bool {
     for (kafka, server) in &servers {
         match node(*kafka, server).await {
             Ok(node) => nodes.push(node),
-            Err((name, why)) => survey.ignored.push(Ignored {
-                container: name,
-                image: "Kafka outside containers".to_owned(),
-                why,
-            }),
+            Err((name, why)) => survey.ignored.push(why.of(name, "Kafka outside containers".to_owned())),
         }
     }
     judge::keep_apart(&mut nodes);
@@ -67,14 +63,14 @@ async fn add(survey: &mut Survey) -> bool {
 }
 
 /// The error has the name of the process or its unit, and why it is no node.
-async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, String)> {
+async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, NoNode)> {
     let owner = kafka
         .path("")
         .metadata()
         .map_or((0, 0), |meta| (meta.uid(), meta.gid()));
     let account = Account::of(&owner.0.to_string(), "").await.unwrap_or_default();
     let Some((unit, status, systemctl)) = unit(kafka, owner, &account).await else {
-        return Err((format!("process {kafka}"), unit_to_copy(kafka, server, &account)));
+        return Err((format!("process {kafka}"), unit_to_copy(kafka, server, &account).into()));
     };
     let process = status.process(&account.home, systemctl.user.is_some());
     let server = as_started(Some(server), &process, &status.environment());
@@ -100,7 +96,7 @@ async fn node(kafka: Member, server: &Process) -> Result<Surveyed, (String, Stri
     if let Some(dir) = dirs.clone().find(is_private) {
         let why =
             format!("its log dir {dir} exists only for that unit (PrivateTmp= or RootDirectory=); move it in log.dirs");
-        return Err((unit, why));
+        return Err((unit, why.into()));
     }
     let meta = |dir: &String| {
         Some((
@@ -290,6 +286,7 @@ pub async fn answer(host: &str) -> String {
     let has_kafka = add(&mut survey).await;
     if let Some(error) = failure.take_if(|_| has_kafka).filter(|_| has_socket) {
         survey.ignored.push(Ignored {
+            broker: None,
             container: "all containers".to_owned(),
             image: host.to_owned(),
             why: error.message,

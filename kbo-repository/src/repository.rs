@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kbo_archive::format::chunk::CutKey;
+use kbo_core::flaw::Defect;
 use kbo_core::manifest::Sha256;
 use kbo_core::secret::Secret;
 use kbo_core::text::counted;
@@ -468,18 +469,18 @@ impl Repository {
     }
 
     /// Decrypts and decompresses a blob, and compares it with its id.
-    pub(crate) fn unpacked(&self, blob: &Blob, sealed: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn unpacked(&self, blob: &Blob, sealed: &[u8]) -> Result<Vec<u8>, Defect> {
         let damaged = |why: &dyn std::fmt::Display| format!("chunk {} is damaged: {why}", blob.id);
         let plain = self.key.open(sealed).map_err(|error| error.to_string())?;
         let plain = plain.ok_or_else(|| damaged(&"its checksum is wrong"))?;
         let content = match blob.uncompressed_length {
             None => plain,
-            Some(length) if length as usize > LONGEST => return Err(damaged(&"its size is invalid")),
+            Some(length) if length as usize > LONGEST => return Err(damaged(&"its size is invalid").into()),
             Some(length) => zstd::bulk::decompress(&plain, length as usize).map_err(|error| damaged(&error))?,
         };
         match hash(&content) == blob.id {
             true => Ok(content),
-            false => Err(damaged(&"its content does not match its name")),
+            false => Err(damaged(&"its content does not match its name").into()),
         }
     }
 }

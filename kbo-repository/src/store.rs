@@ -14,6 +14,7 @@ use kbo_archive::format::{file_list, reader};
 use kbo_archive::store::{ArchiveSource, Pruned, Served, ServedWriter, space_at, verify_held};
 use kbo_core::backups::health::Verdict;
 use kbo_core::config::repository::{LOCK_WAIT, Password, Repository as Settings};
+use kbo_core::flaw::Defect;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::{ArchiveRecord, BackupKind, FileRecord, Manifest};
 use kbo_core::ports::data::reuse::Selection;
@@ -334,14 +335,14 @@ struct InRepository {
 }
 
 impl ArchiveSource for InRepository {
-    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn std::io::Read + 'a>, String> {
+    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn std::io::Read + 'a>, Defect> {
         match outgoing(&self.repository, &self.backup, archive, None) {
             Ok(archive) => Ok(Box::new(archive)),
-            Err(error) => Err(kbo_core::run::report::chain(&error)),
+            Err(error) => Err(kbo_core::run::report::chain(&error).into()),
         }
     }
 
-    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<reader::Entries<'a>>, String> {
+    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<reader::Entries<'a>>, Defect> {
         let list = backups::find(&self.repository, &self.backup, archive)
             .and_then(|found| backups::file_list(&self.repository, &found, archive));
         let list = list.map_err(|error| kbo_core::run::report::chain(&error))?;
@@ -350,12 +351,12 @@ impl ArchiveSource for InRepository {
 }
 
 /// Reads the entries of a file list that is stored separately.
-fn listed(list: Vec<u8>, archive: &ArchiveRecord) -> Result<file_list::Entries<std::io::Cursor<Vec<u8>>>, String> {
+fn listed(list: Vec<u8>, archive: &ArchiveRecord) -> Result<file_list::Entries<std::io::Cursor<Vec<u8>>>, Defect> {
     let alone = ArchiveRecord {
         size: list.len() as u64,
         ..archive.clone()
     };
-    file_list::read(std::io::Cursor::new(list), &alone).map_err(|error| error.to_string())
+    file_list::read(std::io::Cursor::new(list), &alone).map_err(|error| Defect(error.to_string()))
 }
 
 #[async_trait]
@@ -548,7 +549,7 @@ impl Served for Store {
                 path: name.clone(),
                 why,
             };
-            let entries = listed(list, &record).map_err(damaged)?;
+            let entries = listed(list, &record).map_err(|why| damaged(why.0))?;
             let entries: Result<Vec<FileRecord>, kbo_disk::Error> = entries.collect();
             entries.map_err(|error| damaged(error.to_string()))
         })

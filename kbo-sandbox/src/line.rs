@@ -41,7 +41,7 @@ pub struct Line {
     pub(crate) container: String,
     replies: BufReader<Box<dyn AsyncRead + Send + Unpin>>,
     orders: Box<dyn AsyncWrite + Send + Unpin>,
-    complaints: Arc<dyn Fn() -> String + Send + Sync>,
+    stderr_tail: Arc<dyn Fn() -> String + Send + Sync>,
     _guard: Box<dyn std::any::Any + Send>,
 }
 
@@ -51,7 +51,7 @@ impl Line {
             container,
             replies: BufReader::new(pipe.reader),
             orders: pipe.writer,
-            complaints: pipe.complaints,
+            stderr_tail: pipe.stderr_tail,
             _guard: pipe.guard,
         }
     }
@@ -124,7 +124,7 @@ impl Line {
     }
 
     fn lost(&self, how: &str) -> NodeError {
-        let text = format!("the container {} {how} {}", self.container, (self.complaints)());
+        let text = format!("the container {} {how} {}", self.container, (self.stderr_tail)());
         failed(text.trim_end()).hint("see the engine's log (journalctl -u docker)")
     }
 }

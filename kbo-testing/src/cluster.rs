@@ -551,7 +551,7 @@ fn images(name: &NodeName, dataset: Dataset, dirs: usize, id: i32) -> Vec<Option
     let image = |dir: usize| {
         let mut files = Files::new();
         match dataset {
-            Dataset::Config => {
+            Dataset::Config | Dataset::StreamsState => {
                 files.insert("server.properties".to_owned(), format!("node.id={id}\n").into_bytes());
             }
             Dataset::Data => {

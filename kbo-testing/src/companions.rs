@@ -5,7 +5,6 @@ use std::time::Duration;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, Probe};
-use kbo_core::restore::streams::STATE;
 
 use super::cluster::{FakeCluster, World};
 use super::state::{NodeState, Work};
@@ -91,7 +90,7 @@ impl World {
         let is_aside = companion
             .work
             .get(run)
-            .is_some_and(|work| work.replaced.contains_key(&STATE));
+            .is_some_and(|work| work.replaced.contains_key(&Dataset::StreamsState));
         if companion.streams.is_some() && !is_aside {
             self.violate(format!(
                 "{name} was started with the Streams state of the replaced data"

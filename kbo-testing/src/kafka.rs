@@ -44,9 +44,9 @@ impl World {
                 true => KafkaAnswer::Loading {
                     loaded: now.saturating_sub(node.since).as_secs() / 10,
                     of: node.boots_in.as_secs() / 10,
-                    why,
+                    why: why.into(),
                 },
-                false => KafkaAnswer::NotYet(why),
+                false => KafkaAnswer::NotYet(why.into()),
             });
         }
         match question {
@@ -56,7 +56,7 @@ impl World {
                 format!("{name} is not a controller"),
             )),
             _ if !node.is_broker() => Err(NodeError::new(NodeErrorKind::State, format!("{name} is not a broker"))),
-            _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".to_owned())),
+            _ if !self.serves(node, now) => Ok(KafkaAnswer::NotYet("fenced".into())),
             KafkaQuestion::Alive | KafkaQuestion::Topics => Ok(KafkaAnswer::Alive),
             KafkaQuestion::ClientEndpoints => Ok(KafkaAnswer::ClientEndpoints(Default::default())),
             KafkaQuestion::AnonymousWrites => Ok(KafkaAnswer::AnonymousWrites(self.anonymous_writes(now))),

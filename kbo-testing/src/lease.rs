@@ -1,10 +1,11 @@
 //! The actions of the nodes' agents after the centre has disappeared.
 
-use super::cluster::FakeCluster;
-use super::state::NodeState;
 use kbo_core::ids::{NodeName, RunId};
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{ContainerState, StartedAlone};
+
+use super::cluster::FakeCluster;
+use super::state::NodeState;
 
 impl FakeCluster {
     /// The centre disappears and the grace period ends. Every node that holds a lease undoes its part, controllers
@@ -98,7 +99,7 @@ impl FakeCluster {
                 node.end(now);
                 node.stopped_by_kbo = true;
             }
-            swap_back(node, &run, &[Dataset::Config, Dataset::Data]);
+            swap_back(node, &run, &[Dataset::Config, Dataset::Data, Dataset::StreamsState]);
         }
     }
 

@@ -101,7 +101,7 @@ pub struct NodeState {
     pub(super) companion: Option<i32>,
     /// Other containers that write to a companion's directories, as (directory, container).
     pub sharers: Vec<(String, String)>,
-    /// The stores of a companion's Streams application, if it has one. Their content is in `live`, as [`STATE`](kbo_core::restore::streams::STATE).
+    /// The stores of a companion's Streams application, if it has one. Their content is in `live`, as [`Dataset::StreamsState`].
     pub streams: Option<std::collections::BTreeSet<String>>,
     /// Containers in its network namespace.
     pub guests: Vec<String>,

@@ -1,6 +1,7 @@
 //! What only the command line needs. It changes in any release.
 
-pub use kbo_core::text;
+pub use kbo_core::config::RepositoryName;
+pub use kbo_core::{flaw, text};
 pub use kbo_disk::system;
 
 pub use crate::catalog::stores::StoreKind;

@@ -100,7 +100,7 @@ impl Cluster {
 
     /// The repository, if there is one, accessed by this process as [`local_store`](Self::local_store) is.
     pub(crate) fn local_repository(&self) -> Option<kbo_repository::Store> {
-        let settings = self.0.config.storage.repository.as_ref()?;
+        let settings = self.0.config.storage.repository()?;
         Some(kbo_repository::Store::new(settings, self.0.config.cluster_name.clone()))
     }
 
@@ -431,7 +431,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the store cannot be read.
     pub(crate) async fn plan_rotation(&self, request: &RotationRequest) -> Result<Rotation, Error> {
-        let policies = &self.0.config.retention;
+        let policies = &self.0.config.selected_retention();
         Ok(self.0.orchestrator.plan_rotation(policies, request).await?)
     }
 

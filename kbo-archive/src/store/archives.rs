@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, FileRecord, Manifest, OLDEST_FORMAT};
 use kbo_core::ports::store::StoreError;
@@ -54,7 +55,7 @@ impl Archives {
     }
 
     /// Opens an archive file, or returns what is wrong with it.
-    pub(super) fn file(&self, archive: &ArchiveRecord) -> Result<Section, String> {
+    pub(super) fn file(&self, archive: &ArchiveRecord) -> Result<Section, Defect> {
         let folder = match &self.place {
             Place::Folder(folder) => folder,
             Place::Export(file, starts) => {
@@ -66,19 +67,19 @@ impl Archives {
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK;
         let file = match openat(folder, &archive.name, flags, Mode::empty()) {
             Ok(file) => File::from(file),
-            Err(Errno::LOOP) => return Err("it is a symbolic link".to_owned()),
-            Err(Errno::NOENT) => return Err("it is missing".to_owned()),
-            Err(error) => return Err(format!("it cannot be read: {error}")),
+            Err(Errno::LOOP) => return Err("it is a symbolic link".into()),
+            Err(Errno::NOENT) => return Err("it is missing".into()),
+            Err(error) => return Err(format!("it cannot be read: {error}").into()),
         };
         match file.metadata() {
             Ok(meta) if meta.is_file() => Ok(Section::new(Arc::new(file), 0, meta.len())),
-            Ok(_) => Err("it is not a regular file".to_owned()),
-            Err(error) => Err(format!("it cannot be read: {error}")),
+            Ok(_) => Err("it is not a regular file".into()),
+            Err(error) => Err(format!("it cannot be read: {error}").into()),
         }
     }
 
     /// Returns the file list of an archive, or why it cannot be read.
-    pub(super) fn entries(&self, archive: &ArchiveRecord) -> Result<Box<Entries<'_>>, String> {
+    pub(super) fn entries(&self, archive: &ArchiveRecord) -> Result<Box<Entries<'_>>, Defect> {
         if let Some(list) = self.lists.get(&archive.name) {
             return Ok(Box::new(list.iter().cloned().map(Ok)));
         }

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
+use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
 use kbo_core::manifest::{CAPTURE_FORMAT, FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
@@ -108,7 +109,7 @@ pub fn print_manifest(manifest: &Manifest) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// It is of another backup or format, or names something that could lead elsewhere.
-pub fn parse_manifest(text: &[u8], id: &BackupId) -> Result<Manifest, String> {
+pub fn parse_manifest(text: &[u8], id: &BackupId) -> Result<Manifest, Defect> {
     let manifest = serde_json::from_slice(text).map_err(|error| match serde_json::from_slice::<Number>(text) {
         Ok(number) if !is_known(number.format) => other_format(number.format),
         _ => format!("the manifest cannot be read: {error}"),
@@ -118,7 +119,7 @@ pub fn parse_manifest(text: &[u8], id: &BackupId) -> Result<Manifest, String> {
 }
 
 /// The same for the manifest of an exported file, which may also be a capture.
-pub(super) fn parse_exported(text: &[u8], id: &BackupId) -> Result<Manifest, String> {
+pub(super) fn parse_exported(text: &[u8], id: &BackupId) -> Result<Manifest, Defect> {
     match serde_json::from_slice::<Manifest>(text) {
         Ok(manifest) if manifest.format == CAPTURE_FORMAT => check_names(&manifest, id).map(|()| manifest),
         _ => parse_manifest(text, id),
@@ -126,73 +127,73 @@ pub(super) fn parse_exported(text: &[u8], id: &BackupId) -> Result<Manifest, Str
 }
 
 /// Checks that a manifest is safe to use. It may come from anywhere, and its names become paths.
-pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
+pub(super) fn check(manifest: &Manifest, id: &BackupId) -> Result<(), Defect> {
     if !is_known(manifest.format) {
-        return Err(other_format(manifest.format));
+        return Err(other_format(manifest.format).into());
     }
     check_names(manifest, id)
 }
 
-fn check_names(manifest: &Manifest, id: &BackupId) -> Result<(), String> {
+fn check_names(manifest: &Manifest, id: &BackupId) -> Result<(), Defect> {
     if &manifest.id != id {
         return Err(format!(
             "this is the manifest of {}, but it is in the folder of {id}",
             manifest.id
-        ));
+        )
+        .into());
     }
     if BackupId::at(manifest.created) != *id {
         return Err(format!(
             "the recorded start of the run, {}, differs from the time in the id {id}",
             manifest.created
-        ));
+        )
+        .into());
     }
     let (mut names, mut owners) = (HashSet::new(), HashSet::new());
     for archive in &manifest.archives {
         let name = &archive.name;
         if let Some(why) = archive_name_problem(name) {
-            return Err(format!("`{name}` is not a valid archive name: {why}"));
+            return Err(format!("`{name}` is not a valid archive name: {why}").into());
         }
         if !names.insert(name) {
-            return Err(format!("two archives are named `{name}`"));
+            return Err(format!("two archives are named `{name}`").into());
         }
         if !owners.insert((&archive.node, archive.dataset)) {
-            return Err(format!("two archives hold the {} of {}", archive.dataset, archive.node));
+            return Err(format!("two archives hold the {} of {}", archive.dataset, archive.node).into());
         }
         paths::check_dirs(&archive.dirs).map_err(|error| format!("archive `{name}`: {error}"))?;
         let is_listed = archive.list.is_some_and(|list| list.size <= archive.size);
         if archive.dir_sizes.len() != archive.dirs.len() || (manifest.format > OLDEST_FORMAT && !is_listed) {
-            return Err(format!(
-                "archive `{name}` lacks its file list or the sizes of its directories"
-            ));
+            return Err(format!("archive `{name}` lacks its file list or the sizes of its directories").into());
         }
     }
     check_companions(manifest)
 }
 
 /// A companion with a node's name would hide that node's records, and one without an archive would be left behind by a restore.
-fn check_companions(manifest: &Manifest) -> Result<(), String> {
+fn check_companions(manifest: &Manifest) -> Result<(), Defect> {
     let (format, count) = (manifest.format, manifest.companions.len());
     if (format == STACK_FORMAT) != (count > 0) {
         let companions = counted(count, "companion");
-        return Err(format!("a manifest of format {format} cannot have {companions}"));
+        return Err(format!("a manifest of format {format} cannot have {companions}").into());
     }
     let mut names: HashSet<_> = manifest.nodes.iter().map(|node| &node.name).collect();
     for name in manifest.companions.iter().map(|companion| &companion.name) {
         if !names.insert(name) {
-            return Err(format!("the name of the companion {name} is not unique"));
+            return Err(format!("the name of the companion {name} is not unique").into());
         }
         if manifest.archive(name, Dataset::Data).is_none() || manifest.archive(name, Dataset::Config).is_some() {
-            return Err(format!("the companion {name} must have one archive, of its data"));
+            return Err(format!("the companion {name} must have one archive, of its data").into());
         }
     }
     Ok(())
 }
 
 /// Checks that the archives of a manifest can be verified as files. Outside a repository, nothing checks one that is hashed by its chunks.
-pub(super) fn of_files(manifest: &Manifest) -> Result<(), String> {
+pub(super) fn of_files(manifest: &Manifest) -> Result<(), Defect> {
     match manifest.archives.iter().find(|archive| !archive.hashed.is_bytes()) {
         None => Ok(()),
-        Some(archive) => Err(format!("archive `{}` has no SHA-256 of its bytes", archive.name)),
+        Some(archive) => Err(format!("archive `{}` has no SHA-256 of its bytes", archive.name).into()),
     }
 }
 

@@ -25,7 +25,7 @@ const LONGEST: u64 = 1 << 16;
 /// Reads the record in a folder. If it cannot be read, something was found wrong, and a verification has to say what.
 pub(super) fn read(dir: &Path) -> Health {
     let read = match regular::read_to_string(&dir.join(HEALTH), LONGEST) {
-        Ok(text) => sealed::unseal(text.as_bytes()),
+        Ok(text) => sealed::unseal(text.as_bytes()).map_err(String::from),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Health::default(),
         Err(error) => Err(error.to_string()),
     };

@@ -44,7 +44,8 @@ pub(super) fn read(layout: &Layout, cluster: &ClusterName, kind: &str) -> Result
 /// Returns what is wrong with a file of last runs.
 pub(super) fn finding(path: &Path) -> Option<String> {
     let read = regular::read_to_string(path, LONGEST).map_err(|error| error.to_string());
-    read.and_then(|text| sealed::unseal::<LastRuns>(text.as_bytes())).err()
+    read.and_then(|text| Ok(sealed::unseal::<LastRuns>(text.as_bytes())?))
+        .err()
 }
 
 /// Records a run. Safe while other runs do the same.

@@ -39,7 +39,7 @@ impl OpenBackup {
 
     /// The bytes of an archive. Must be called within a tokio runtime.
     pub fn stream(&self, archive: &ArchiveRecord) -> Result<Box<dyn ByteSource>, Error> {
-        let file = self.archives.file(archive).map_err(|why| damaged(archive, &why))?;
+        let file = self.archives.file(archive).map_err(|why| damaged(archive, &why.0))?;
         Ok(Box::new(FileSource::of(file, archive.name.clone().into())))
     }
 }
@@ -70,10 +70,10 @@ impl Opened for OpenBackup {
     }
 
     fn index(&self, archive: &ArchiveRecord) -> Result<Option<Vec<u8>>, Error> {
-        let file = self.archives.file(archive).map_err(|why| damaged(archive, &why))?;
+        let file = self.archives.file(archive).map_err(|why| damaged(archive, &why.0))?;
         if self.lock.is_none() {
             // The index is part of the list, whose hash this checks. A forged one would spoil the template of the file that it imitates.
-            drop(self.archives.entries(archive).map_err(|why| damaged(archive, &why))?);
+            drop(self.archives.entries(archive).map_err(|why| damaged(archive, &why.0))?);
         }
         read_index(file, archive)
     }
@@ -85,7 +85,7 @@ impl Opened for OpenBackup {
         files: &mut dyn Files,
         watch: &Watch<'_>,
     ) -> Result<(), Error> {
-        let file = || self.archives.file(archive).map_err(|why| damaged(archive, &why));
+        let file = || self.archives.file(archive).map_err(|why| damaged(archive, &why.0));
         // An archive whose seek table or file list cannot be used may still have the files.
         if let Some(folders) = folders
             && let Some(tar) = Decoder::open(file()?, archive).map_err(Error::unread)?

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
 use kbo_core::ports::store::{Pin, StoreError};
 use kbo_core::text::one_line;
@@ -107,12 +108,12 @@ pub(super) fn read_pin(dir: &Path) -> Option<Pin> {
 ///
 /// # Errors
 /// Fails if it cannot be read or is damaged.
-pub(super) fn open_pin(dir: &Path) -> Result<Option<Pin>, String> {
+pub(super) fn open_pin(dir: &Path) -> Result<Option<Pin>, Defect> {
     let mut text = Vec::new();
     let file = match kbo_disk::regular::open(&dir.join(PIN)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.to_string()),
+        Err(error) => return Err(error.to_string().into()),
     };
     file.take(LONGEST_PIN)
         .read_to_end(&mut text)

@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use kbo_core::flaw::Defect;
 use kbo_core::manifest::Sha256;
 use kbo_core::ports::store::StoreError;
 use serde::Serialize;
@@ -73,15 +74,15 @@ impl Form {
 
     /// # Errors
     /// Fails if the text does not match its checksum or does not parse.
-    fn unseal<T: DeserializeOwned>(&self, text: &[u8]) -> Result<T, String> {
+    fn unseal<T: DeserializeOwned>(&self, text: &[u8]) -> Result<T, Defect> {
         let read = match self.look(text) {
             (body, Seal::Whole) => serde_json::from_slice(&[body, b"}"].concat()),
             (_, Seal::Missing) => serde_json::from_slice(text),
             (_, Seal::Broken) => {
-                return Err("the checksum does not match: the file was changed or is damaged".to_owned());
+                return Err("the checksum does not match: the file was changed or is damaged".into());
             }
         };
-        read.map_err(|error| error.to_string())
+        read.map_err(|error| Defect(error.to_string()))
     }
 }
 
@@ -92,13 +93,13 @@ pub(super) fn write(path: &Path, temp: &Path, document: &impl Serialize) -> Resu
 }
 
 /// Serialises a document with its checksum.
-pub(super) fn seal<T: Serialize>(document: &T) -> Result<String, String> {
+pub(super) fn seal<T: Serialize>(document: &T) -> Result<String, Defect> {
     let mut text = serde_json::to_vec_pretty(document).map_err(|error| error.to_string())?;
     if !text.ends_with(b"\n}") {
-        return Err("not a JSON object with fields".to_owned());
+        return Err("not a JSON object with fields".into());
     }
     text.truncate(text.len() - 2);
-    String::from_utf8(PAGE.seal(text)).map_err(|error| error.to_string())
+    String::from_utf8(PAGE.seal(text)).map_err(|error| Defect(error.to_string()))
 }
 
 /// Parses a document and checks it.
@@ -106,7 +107,7 @@ pub(super) fn seal<T: Serialize>(document: &T) -> Result<String, String> {
 /// # Errors
 /// Fails if the text does not parse or does not match its checksum. Documents of kbo 0.1.0 have no checksum; only their
 /// content is checked.
-pub(super) fn unseal<T: Serialize + DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+pub(super) fn unseal<T: Serialize + DeserializeOwned>(text: &[u8]) -> Result<T, Defect> {
     if let Some(document) = unseal_values(text) {
         return Ok(document);
     }
@@ -116,7 +117,7 @@ pub(super) fn unseal<T: Serialize + DeserializeOwned>(text: &[u8]) -> Result<T, 
         let read: Map<String, Value> = serde_json::from_slice(text).map_err(|error| error.to_string())?;
         let known = serde_json::to_value(&document).map_err(|error| error.to_string())?;
         if let Some(key) = read.keys().find(|key| known.get(key.as_str()).is_none()) {
-            return Err(format!("unknown field {key:?}"));
+            return Err(format!("unknown field {key:?}").into());
         }
     }
     Ok(document)
@@ -133,10 +134,10 @@ fn unseal_values<T: DeserializeOwned>(text: &[u8]) -> Option<T> {
 }
 
 /// Serialises a journal entry with its checksum, without a line feed.
-pub(super) fn seal_line<T: Serialize>(entry: &T) -> Result<Vec<u8>, String> {
+pub(super) fn seal_line<T: Serialize>(entry: &T) -> Result<Vec<u8>, Defect> {
     let mut line = serde_json::to_vec(entry).map_err(|error| error.to_string())?;
     if line.pop() != Some(b'}') || line.len() < 2 {
-        return Err("not a JSON object with fields".to_owned());
+        return Err("not a JSON object with fields".into());
     }
     Ok(LINE.seal(line))
 }
@@ -150,7 +151,7 @@ pub(super) fn line(text: &[u8]) -> Seal {
 ///
 /// # Errors
 /// Fails if the line does not match its checksum or does not parse.
-pub(super) fn unseal_line<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+pub(super) fn unseal_line<T: DeserializeOwned>(text: &[u8]) -> Result<T, Defect> {
     LINE.unseal(text)
 }
 

@@ -56,7 +56,7 @@ fn write(
 ) -> Result<(), Error> {
     // Both could be opened a moment ago, so a failure says nothing of the backup.
     let unopened = |why: String| Error::failed_to_read(io::Error::other(format!("{}: {why}", record.name)));
-    let entries = || archives.entries(record).map_err(unopened);
+    let entries = || archives.entries(record).map_err(|why| unopened(why.0));
     let mut folders = BTreeSet::new();
     for (number, entry) in (0..).zip(entries()?) {
         let entry = entry?;
@@ -84,7 +84,7 @@ fn write(
         progress: &|_, _| {},
         cancel: &|| false,
     };
-    let file = || archives.file(record).map_err(unopened);
+    let file = || archives.file(record).map_err(|why| unopened(why.0));
     match Decoder::open(file()?, record).map_err(Error::unread)? {
         Some(tar) => pick(
             record,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use kbo_core::backups::health::{Check, Verdict};
+use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
 use kbo_core::ports::store::StoreError;
@@ -38,21 +39,21 @@ pub trait ArchiveSource: Sync {
     ///
     /// # Errors
     /// What is found in its place.
-    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn Read + 'a>, String>;
+    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn Read + 'a>, Defect>;
 
     /// What is recorded to be in it.
     ///
     /// # Errors
     /// Why it could not be checked.
-    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, String>;
+    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, Defect>;
 }
 
 impl ArchiveSource for Archives {
-    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn Read + 'a>, String> {
+    fn archive<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<dyn Read + 'a>, Defect> {
         Ok(Box::new(self.file(archive)?))
     }
 
-    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, String> {
+    fn entries<'a>(&'a self, archive: &'a ArchiveRecord) -> Result<Box<Entries<'a>>, Defect> {
         Archives::entries(self, archive)
     }
 }
@@ -326,7 +327,7 @@ fn verify_archive(
 ) -> Vec<String> {
     let file = match files.archive(archive) {
         Ok(file) => file,
-        Err(why) => return vec![why],
+        Err(why) => return vec![why.0],
     };
     let mut source = Watched {
         file,
@@ -350,7 +351,7 @@ fn verify_archive(
         }
         Err(unlisted) => {
             let alone = reader::verify_alone(archive, &mut source, &cancel);
-            return std::iter::once(unlisted).chain(alone.err().map(said)).collect();
+            return std::iter::once(unlisted.0).chain(alone.err().map(said)).collect();
         }
     };
     match read {

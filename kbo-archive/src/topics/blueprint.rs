@@ -41,9 +41,9 @@ impl Blueprint {
             return Err(Error::Damaged(format!("{:?} is no name of a topic", topic.name)));
         }
         let expectation = Expectation::of(manifest, nodes.clone());
-        let mut picture = ClusterContents::of(nodes);
-        let names = Vec::from_iter(picture.topics.keys().cloned());
-        find_decided(backup, &mut picture, &names, watch)?;
+        let mut contents = ClusterContents::of(nodes);
+        let names = Vec::from_iter(contents.topics.keys().cloned());
+        find_decided(backup, &mut contents, &names, watch)?;
         let clean = manifest.log_archives().into_iter().filter(|archive| {
             let node = manifest.nodes.iter().find(|node| node.name == archive.node);
             node.and_then(|node| node.clean_stop.as_ref())
@@ -51,7 +51,7 @@ impl Blueprint {
         });
         let clean = Vec::from_iter(clean.map(|archive| &archive.name));
         let (mut replicas, mut behind) = (BTreeMap::<_, Vec<_>>::new(), vec![]);
-        for (name, topic) in &picture.topics {
+        for (name, topic) in &contents.topics {
             for (number, partition) in &topic.partitions {
                 if !partition.held.as_ref().is_some_and(|held| held.is_in_sync) {
                     behind.push(format!("{name}-{number}"));
@@ -76,8 +76,8 @@ impl Blueprint {
             ));
         }
         Ok(Self {
-            unfinished: unfinished(backup, &picture, watch)?,
-            metadata: OneNode::of(image, &picture),
+            unfinished: unfinished(backup, &contents, watch)?,
+            metadata: OneNode::of(image, &contents),
             replicas,
             expectation,
             warnings,

@@ -55,13 +55,13 @@ type Take<'a> = dyn FnMut(i32, &Record<'_>) -> Result<bool, Error> + Send + 'a;
 /// Fails if records are damaged, or an archive cannot be read; and with the errors of `take`.
 pub fn cat(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     chosen: &Chosen,
     watch: &Watch<'_>,
     take: &mut Take<'_>,
 ) -> Result<(), Error> {
     let mut by_archive: BTreeMap<&str, Vec<&Replica>> = BTreeMap::new();
-    let partitions = picture.topics.get(&chosen.topic).into_iter();
+    let partitions = contents.topics.get(&chosen.topic).into_iter();
     for (number, partition) in partitions.flat_map(|topic| &topic.partitions) {
         if let (Some(Held { source, replica, .. }), true) =
             (&partition.held, chosen.partition.is_none_or(|wanted| wanted == *number))
@@ -99,11 +99,11 @@ pub fn cat(
 /// As for [`cat`].
 pub fn hidden_records(
     backup: &dyn Opened,
-    mut picture: ClusterContents,
+    mut contents: ClusterContents,
     watch: &Watch<'_>,
 ) -> Result<BTreeMap<PartitionName, u64>, Error> {
     let mut starts = vec![];
-    for (topic, partitions) in picture.topics.iter_mut().filter(|(name, _)| !is_internal(name)) {
+    for (topic, partitions) in contents.topics.iter_mut().filter(|(name, _)| !is_internal(name)) {
         for held in partitions.partitions.values_mut().filter_map(|one| one.held.as_mut()) {
             let replica = &mut held.replica;
             if replica.segments.first().is_some_and(|first| first.base < replica.start) {
@@ -121,7 +121,7 @@ pub fn hidden_records(
             offsets: 0..start,
             ..Chosen::all_of(&name.topic)
         };
-        cat(backup, &picture, &chosen, watch, &mut |_, _| {
+        cat(backup, &contents, &chosen, watch, &mut |_, _| {
             *counts.entry(name.clone()).or_default() += 1;
             Ok(true)
         })?;

@@ -33,16 +33,16 @@ pub(super) type Keys = (PartitionName, Vec<Vec<u8>>);
 /// Fails if that topic is damaged, or has records of a later Kafka.
 pub fn find_decided(
     backup: &dyn Opened,
-    picture: &mut ClusterContents,
+    contents: &mut ClusterContents,
     topics: &[String],
     watch: &Watch<'_>,
 ) -> Result<(), Error> {
-    let open = open_in(picture, topics);
+    let open = open_in(contents, topics);
     if open.is_empty() {
         return Ok(());
     }
-    let mut decided = prepared(backup, picture, &open, watch)?;
-    let replicas = picture.topics.values().flat_map(|topic| topic.replicas());
+    let mut decided = prepared(backup, contents, &open, watch)?;
+    let replicas = contents.topics.values().flat_map(|topic| topic.replicas());
     let markers: BTreeSet<&(i64, i16)> = replicas.flat_map(|replica| &replica.endings.commits).collect();
     for (place, epoch) in &open {
         if epoch.is_some_and(|epoch| markers.contains(&(place.0, epoch))) {
@@ -50,27 +50,27 @@ pub fn find_decided(
         }
     }
     for (producer, name) in decided {
-        let partition = picture.topics.get_mut(&name.topic);
+        let partition = contents.topics.get_mut(&name.topic);
         let partition = partition.and_then(|topic| topic.partitions.get_mut(&name.number));
         let Some(held) = partition.and_then(|partition| partition.held.as_mut()) else {
             continue;
         };
         held.replica.endings.decided.insert(producer);
         for (group, offset) in held.replica.endings.offsets.get(&producer).into_iter().flatten() {
-            commit(picture.groups.entry(group.clone()).or_default(), offset);
+            commit(contents.groups.entry(group.clone()).or_default(), offset);
         }
     }
     Ok(())
 }
 
 /// The open transactions with records or offsets in these topics, each with its producer's epoch if the index has it.
-fn open_in(picture: &ClusterContents, topics: &[String]) -> BTreeMap<Place, Option<i16>> {
+fn open_in(contents: &ClusterContents, topics: &[String]) -> BTreeMap<Place, Option<i16>> {
     let has_offsets = |replica: &Replica, producer: i64| {
         let mut offsets = replica.endings.offsets.get(&producer).into_iter().flatten();
         offsets.any(|(_, offset)| topics.contains(&offset.topic))
     };
     let mut open = BTreeMap::new();
-    let wanted = picture
+    let wanted = contents
         .topics
         .iter()
         .filter(|(name, _)| *name == COMMITS || topics.contains(name));
@@ -92,12 +92,12 @@ fn open_in(picture: &ClusterContents, topics: &[String]) -> BTreeMap<Place, Opti
 /// writes there.
 fn prepared(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     open: &BTreeMap<Place, Option<i16>>,
     watch: &Watch<'_>,
 ) -> Result<BTreeSet<Place>, Error> {
     let mut decided = BTreeSet::new();
-    states(backup, picture, watch, &mut |state, _| {
+    states(backup, contents, watch, &mut |state, _| {
         for name in state.partitions {
             let place = (state.producer, name);
             let Some(epoch) = open.get(&place) else { continue };
@@ -116,11 +116,11 @@ fn prepared(
 /// The keys of the transactions that are open or ending, for each partition of their coordinators.
 pub(super) fn unfinished(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     watch: &Watch<'_>,
 ) -> Result<Vec<Keys>, Error> {
     let mut keys: BTreeMap<i32, BTreeSet<Vec<u8>>> = BTreeMap::new();
-    states(backup, picture, watch, &mut |state, _| {
+    states(backup, contents, watch, &mut |state, _| {
         let (number, key) = state.key;
         if UNFINISHED.contains(&state.status) {
             keys.entry(number).or_default().insert(key);
@@ -138,19 +138,19 @@ pub(super) fn unfinished(
 /// Reads what the coordinators have written of transactions, each state with its time.
 pub(super) fn states(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     watch: &Watch<'_>,
     each: &mut (dyn FnMut(State, i64) + Send),
 ) -> Result<(), Error> {
     let chosen = Chosen::all_of(STATES);
     let is_in_sync = |number: i32| {
-        let partition = picture
+        let partition = contents
             .topics
             .get(STATES)
             .and_then(|topic| topic.partitions.get(&number));
         partition.is_some_and(|partition| partition.held.as_ref().is_some_and(|held| held.is_in_sync))
     };
-    cat(backup, picture, &chosen, watch, &mut |number, record| {
+    cat(backup, contents, &chosen, watch, &mut |number, record| {
         // Keys of another version are not about a transaction's state.
         let is_state = record.key.is_some_and(|key| key.starts_with(&[0, 0]));
         let Some(value) = record.value.filter(|_| is_state && is_in_sync(number)) else {

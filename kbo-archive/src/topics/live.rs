@@ -27,7 +27,7 @@ pub fn gather(log_dirs: &[DirSpec]) -> Result<String, Error> {
     let mut metadata = None;
     for (number, spec) in log_dirs.iter().enumerate() {
         if metadata.is_none() {
-            let image = metadata::read_in(&spec.path).map_err(Error::Damaged)?;
+            let image = metadata::read_in(&spec.path).map_err(|why| Error::Damaged(why.0))?;
             metadata = image.map(|image| image.metadata());
         }
         let prefix = paths::prefix(number, log_dirs.len());

@@ -28,7 +28,7 @@ pub fn metadata_log(backup: &dyn Opened, archive: &ArchiveRecord, watch: &Watch<
         return Ok(None);
     }
     let image = metadata::read_files(&log.files, |bytes| Ok(Cursor::new(Arc::clone(bytes))));
-    image.map(Some).map_err(|why| within(archive, Error::Damaged(why)))
+    image.map(Some).map_err(|why| within(archive, Error::Damaged(why.0)))
 }
 
 /// The same for the archive whose log is the longest. `nodes` is what each archive holds, with its name.

@@ -16,12 +16,12 @@ use super::opened::{Opened, Watch};
 /// Fails if records are damaged, or an archive cannot be read.
 pub fn recount(
     backup: &dyn Opened,
-    picture: &mut ClusterContents,
+    contents: &mut ClusterContents,
     is_wanted: &dyn Fn(&str) -> bool,
     most_bytes: u64,
     watch: &Watch<'_>,
 ) -> Result<Vec<PartitionName>, Error> {
-    let topics = picture.topics.iter_mut().filter(|(name, _)| is_wanted(name));
+    let topics = contents.topics.iter_mut().filter(|(name, _)| is_wanted(name));
     let partitions = topics.flat_map(|(_, topic)| topic.partitions.values_mut());
     let all = partitions.filter_map(|partition| partition.held.as_mut());
     let mut trimmed: Vec<&mut Held> = all.filter(|held| base(&held.replica) < held.replica.start).collect();

@@ -33,14 +33,14 @@ struct Progress {
 /// Fails if `__share_group_state` is damaged, or has records of a later Kafka.
 pub fn find_shares(
     backup: &dyn Opened,
-    picture: &mut ClusterContents,
+    contents: &mut ClusterContents,
     topics: &[String],
     watch: &Watch<'_>,
 ) -> Result<(), Error> {
-    if !picture.topics.contains_key(STATES) {
+    if !contents.topics.contains_key(STATES) {
         return Ok(());
     }
-    let with_id = |name: &String| Some((picture.topics.get(name)?.id.clone()?, name.clone()));
+    let with_id = |name: &String| Some((contents.topics.get(name)?.id.clone()?, name.clone()));
     let names: BTreeMap<String, String> = topics.iter().filter_map(with_id).collect();
     let chosen = Chosen::all_of(STATES);
     let mut all = BTreeMap::<_, Progress>::new();
@@ -57,14 +57,14 @@ pub fn find_shares(
         }
         value.map_or(Ok(()), |value| progress.add(kind, value))
     };
-    cat(backup, picture, &chosen, watch, &mut |number, record| {
+    cat(backup, contents, &chosen, watch, &mut |number, record| {
         let noted = note(record.key.unwrap_or_default(), record.value);
         let unread = |why| Error::state(format!("{STATES}-{number} at offset {}: {why}", record.offset));
         noted.map(|()| true).map_err(unread)
     })?;
     for ((group, topic, partition), progress) in all {
         let Some(offset) = progress.start else { continue };
-        picture.shares.entry(group).or_default().push(Committed {
+        contents.shares.entry(group).or_default().push(Committed {
             topic: topic.clone(),
             partition,
             offset,

@@ -130,10 +130,10 @@ fn round_trip(offsets: Range<i64>, fill: Fill<'_>) -> Found {
     let never = AtomicBool::new(false);
     let report = verify_held(backup.archives(), backup.manifest(), Depth::Records, &silent, &never);
     assert!(report.is_ok(), "{report:?}");
-    let picture = look(&backup, &WATCH).unwrap();
-    assert_eq!(picture.groups, groups(offsets.end));
-    assert_eq!(picture.topics["orders"].replication(), 3);
-    let records = read(&backup, &picture, &all_of("orders"));
+    let contents = look(&backup, &WATCH).unwrap();
+    assert_eq!(contents.groups, groups(offsets.end));
+    assert_eq!(contents.topics["orders"].replication(), 3);
+    let records = read(&backup, &contents, &all_of("orders"));
 
     let log_dir = branch(&backup, temp.path());
     let [start, end] = ["log-start", "replication"].map(|name| {

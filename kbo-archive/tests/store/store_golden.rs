@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use kbo_archive::store::{DirStore, verify_backup};
-use kbo_archive::store::{parse_manifest, print_manifest};
+use kbo_archive::store::{DirStore, parse_manifest, print_manifest, verify_backup};
 use kbo_core::container::{PodRecord, ServiceRecord};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
@@ -287,6 +286,6 @@ fn a_manifest_with_companions_is_as_format_3_has_it() {
         (r#""node": "db""#, r#""node": "b1""#, "must have one archive"),
     ] {
         let error = parse_manifest(golden.replace(from, to).as_bytes(), &id(ID)).unwrap_err();
-        assert!(error.contains(why), "{error}");
+        assert!(error.to_string().contains(why), "{error}");
     }
 }

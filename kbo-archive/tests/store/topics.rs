@@ -67,7 +67,7 @@ fn specs(dataset: Dataset, count: usize, node: &Path) -> Vec<DirSpec> {
 
 pub(crate) fn read(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     chosen: &Chosen,
 ) -> Vec<(i32, i64, Option<Vec<u8>>)> {
     let mut records = vec![];
@@ -75,7 +75,7 @@ pub(crate) fn read(
         records.push((partition, record.offset, record.key.map(<[u8]>::to_vec)));
         Ok(true)
     };
-    cat(backup, picture, chosen, &WATCH, &mut take).unwrap();
+    cat(backup, contents, chosen, &WATCH, &mut take).unwrap();
     records
 }
 
@@ -97,12 +97,12 @@ async fn a_backup_of_an_earlier_version_shows_the_same_as_one_with_an_index() {
     let (old, new) = (old.look_into(&id(NEWEST)).unwrap(), new.look_into(&id(NEWEST)).unwrap());
     assert!(unindexed(&*old).unwrap() > 0);
     assert_eq!(unindexed(&*new).unwrap(), 0);
-    let picture = look(&*new, &WATCH).unwrap();
-    assert_eq!(look(&*old, &WATCH).unwrap(), picture);
+    let contents = look(&*new, &WATCH).unwrap();
+    assert_eq!(look(&*old, &WATCH).unwrap(), contents);
     for topic in ["orders", "prices"] {
         assert_eq!(
-            read(&*old, &picture, &all_of(topic)),
-            read(&*new, &picture, &all_of(topic))
+            read(&*old, &contents, &all_of(topic)),
+            read(&*new, &contents, &all_of(topic))
         );
     }
 }
@@ -111,11 +111,11 @@ async fn a_backup_of_an_earlier_version_shows_the_same_as_one_with_an_index() {
 async fn the_picture_of_a_real_cluster_has_its_topics_offsets_and_groups() {
     let (_temp, store) = copy("v2");
     let backup = store.look_into(&id(NEWEST)).unwrap();
-    let picture = look(&*backup, &WATCH).unwrap();
-    let names: Vec<&str> = picture.topics.keys().map(String::as_str).collect();
+    let contents = look(&*backup, &WATCH).unwrap();
+    let names: Vec<&str> = contents.topics.keys().map(String::as_str).collect();
     assert_eq!(names, ["__consumer_offsets", "__transaction_state", "orders", "prices"]);
 
-    let orders = &picture.topics["orders"];
+    let orders = &contents.topics["orders"];
     assert_eq!((orders.partitions.len(), orders.replication()), (2, 2));
     assert_eq!(orders.id.as_deref(), Some("ndURfOQtR2O2O7Vr7iDKFw"));
     assert_eq!(orders.config["segment.ms"], "1500");
@@ -127,10 +127,10 @@ async fn the_picture_of_a_real_cluster_has_its_topics_offsets_and_groups() {
         assert_eq!((held.replica.start, held.replica.end), (0, end));
         assert_eq!(held.replica.high_watermark, Some(end));
     }
-    let committed = &picture.groups["g"];
+    let committed = &contents.groups["g"];
     let offsets: Vec<_> = committed
         .iter()
-        .map(|one| (one.partition, one.offset, picture.lag(one)))
+        .map(|one| (one.partition, one.offset, contents.lag(one)))
         .collect();
     assert_eq!(offsets, [(0, 627, Some(46)), (1, 386, Some(161))]);
 }
@@ -139,12 +139,12 @@ async fn the_picture_of_a_real_cluster_has_its_topics_offsets_and_groups() {
 async fn only_the_chosen_records_are_read() {
     let (_temp, store) = copy("v2");
     let backup = store.look_into(&id(NEWEST)).unwrap();
-    let picture = look(&*backup, &WATCH).unwrap();
-    let all = read(&*backup, &picture, &all_of("orders"));
-    let records = picture.topics["orders"].replicas().map(|replica| replica.records);
+    let contents = look(&*backup, &WATCH).unwrap();
+    let all = read(&*backup, &contents, &all_of("orders"));
+    let records = contents.topics["orders"].replicas().map(|replica| replica.records);
     assert_eq!(all.len() as u64, records.sum::<u64>(), "no transaction was aborted");
     let offsets = |chosen: &Chosen| -> Vec<(i32, i64)> {
-        let records = read(&*backup, &picture, chosen).into_iter();
+        let records = read(&*backup, &contents, chosen).into_iter();
         records.map(|(partition, offset, _)| (partition, offset)).collect()
     };
     let some = Chosen {
@@ -161,7 +161,7 @@ async fn only_the_chosen_records_are_read() {
         ..all_of("orders")
     };
     assert_eq!(offsets(&since)[0], (0, 163));
-    let prices = read(&*backup, &picture, &all_of("prices"));
+    let prices = read(&*backup, &contents, &all_of("prices"));
     let key = prices[0].2.clone();
     assert!(key.is_some());
     let of_key = Chosen {
@@ -170,15 +170,15 @@ async fn only_the_chosen_records_are_read() {
     };
     let (expected, others): (Vec<_>, Vec<_>) = prices.into_iter().partition(|(_, _, other)| *other == key);
     assert!(!others.is_empty());
-    assert_eq!(read(&*backup, &picture, &of_key), expected);
-    assert!(read(&*backup, &picture, &all_of("unknown")).is_empty());
+    assert_eq!(read(&*backup, &contents, &of_key), expected);
+    assert!(read(&*backup, &contents, &all_of("unknown")).is_empty());
 
     let mut seen = 0;
     let mut two = |_: i32, _: &kbo_kafka::files::records::Record<'_>| {
         seen += 1;
         Ok(seen < 2)
     };
-    cat(&*backup, &picture, &all_of("orders"), &WATCH, &mut two).unwrap();
+    cat(&*backup, &contents, &all_of("orders"), &WATCH, &mut two).unwrap();
     assert_eq!(seen, 2);
 }
 
@@ -186,7 +186,7 @@ async fn only_the_chosen_records_are_read() {
 async fn a_running_cluster_is_compared_with_its_backup_by_its_files() {
     let (temp, store) = rewritten().await;
     let backup = store.look_into(&id(NEWEST)).unwrap();
-    let picture = look(&*backup, &WATCH).unwrap();
+    let contents = look(&*backup, &WATCH).unwrap();
     let archives = backup.manifest().archives.iter();
     let data = archives.filter(|archive| archive.dataset == Dataset::Data);
     let gathered = data.map(|archive| {
@@ -195,6 +195,6 @@ async fn a_running_cluster_is_compared_with_its_backup_by_its_files() {
         (archive.name.clone(), holdings)
     });
     let live = ClusterContents::of(gathered.collect());
-    assert_eq!(live.groups, picture.groups);
-    assert_eq!(diff(&picture, &live), []);
+    assert_eq!(live.groups, contents.groups);
+    assert_eq!(diff(&contents, &live), []);
 }

@@ -163,16 +163,16 @@ fn an_authority_of_the_same_name_with_another_key_is_none() {
 
 #[test]
 fn facts_are_those_of_the_certificate() {
-    let wish = Wish {
+    let wanted = Wish {
         serial: 0x0a_bcde,
         addresses: vec!["10.1.2.3".to_owned(), "fd00::1".to_owned()],
         ..Wish::leaf()
     };
-    let certificate = sign(&wish, &p256(), None);
+    let certificate = sign(&wanted, &p256(), None);
     let parsed = Parsed::from_der(&certificate.to_der().unwrap()).unwrap();
     let facts = parsed.facts();
     assert_eq!(facts.serial, "abcde");
-    assert_eq!(facts.not_after.as_second(), wish.until);
+    assert_eq!(facts.not_after.as_second(), wanted.until);
     assert_eq!(facts.dns_names, ["*.example.org"]);
     assert_eq!(
         facts.addresses.iter().map(ToString::to_string).collect::<Vec<_>>(),

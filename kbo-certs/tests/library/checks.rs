@@ -209,12 +209,12 @@ fn without_days_a_certificate_is_warned_of_when_a_third_of_its_life_is_left() {
         (365, 22, false),
     ] {
         let until = NOW + left * DAY;
-        let wish = Wish {
+        let wanted = Wish {
             from: until - life * DAY,
             until,
             ..Wish::leaf()
         };
-        let set = WildcardSet::from_files(made(&wish).files(), &options()).unwrap();
+        let set = WildcardSet::from_files(made(&wanted).files(), &options()).unwrap();
         let expected = Expectation {
             warn_days: None,
             ..expecting(&["a.example.org"])
@@ -242,11 +242,11 @@ fn the_days_of_warning_are_those_that_are_asked_for() {
 
 #[test]
 fn every_host_must_be_covered_and_those_that_are_not_are_named_with_their_node() {
-    let wish = Wish {
+    let wanted = Wish {
         addresses: vec!["10.0.0.1".to_owned()],
         ..Wish::leaf()
     };
-    let set = WildcardSet::from_files(made(&wish).files(), &options()).unwrap();
+    let set = WildcardSet::from_files(made(&wanted).files(), &options()).unwrap();
     let hosts = [
         "A.Example.ORG.",
         "10.0.0.1",

@@ -34,8 +34,8 @@ fn above(name: &str) -> Wish {
     }
 }
 
-fn with_key(wish: &Wish, key: PKey<Private>, issuer: Option<&Authority>) -> Authority {
-    let certificate = sign(wish, &key, issuer);
+fn with_key(wanted: &Wish, key: PKey<Private>, issuer: Option<&Authority>) -> Authority {
+    let certificate = sign(wanted, &key, issuer);
     Authority { key, certificate }
 }
 
@@ -127,10 +127,10 @@ fn chains_are_judged_as_java_judges_them() {
         ("SHA-384", MessageDigest::sha384()),
         ("SHA-512", MessageDigest::sha512()),
     ] {
-        let wish = Wish { digest, ..leaf() };
+        let wanted = Wish { digest, ..leaf() };
         cases.add(
             &format!("P-256 and {name}"),
-            &[&authority(&wish, Some(&root)), &root],
+            &[&authority(&wanted, Some(&root)), &root],
             HOST,
             false,
         );
@@ -142,7 +142,7 @@ fn chains_are_judged_as_java_judges_them() {
             ec(Nid::SECP521R1),
             None,
         );
-        let below = with_key(&wish, ec(Nid::SECP521R1), Some(&large));
+        let below = with_key(&wanted, ec(Nid::SECP521R1), Some(&large));
         cases.add(&format!("P-521 and {name}"), &[&below, &large], HOST, false);
     }
     let large = with_key(&above("Large"), ec(Nid::SECP521R1), None);
@@ -259,11 +259,11 @@ fn signatures_keys_and_uses_are_judged_as_java_judges_them_wherever_the_root_lie
     let short = with_key(&leaf(), crate::support::rsa(1024), Some(&root));
     cases.add("a leaf on RSA 1024", &[&short, &root], HOST, false);
     for kind in ["client", "server", "client, server"] {
-        let wish = Wish {
+        let wanted = Wish {
             netscape: Some(kind),
             ..leaf()
         };
-        let one = authority(&wish, Some(&root));
+        let one = authority(&wanted, Some(&root));
         cases.add(&format!("nsCertType {kind}"), &[&one, &root], HOST, false);
     }
     let authorities = Wish {
@@ -312,12 +312,12 @@ fn names_are_compared_as_java_compares_them_and_where_others_differ_it_is_a_warn
         ("a dot at the end", "x", &["kafka-*.example.org."], HOST),
         ("more labels", "x", &["*.org"], HOST),
     ] {
-        let wish = Wish {
+        let wanted = Wish {
             name: common.to_owned(),
             dns: dns.iter().map(|name| (*name).to_owned()).collect(),
             ..leaf()
         };
-        cases.add(name, &[&authority(&wish, Some(&root)), &root], host, false);
+        cases.add(name, &[&authority(&wanted, Some(&root)), &root], host, false);
     }
     let beside_an_address = Wish {
         name: HOST.to_owned(),

@@ -108,47 +108,47 @@ impl Wish {
     }
 }
 
-pub(crate) fn sign(wish: &Wish, key: &PKey<Private>, issuer: Option<&Authority>) -> X509 {
+pub(crate) fn sign(wanted: &Wish, key: &PKey<Private>, issuer: Option<&Authority>) -> X509 {
     let name = |text: &str| {
         let mut name = X509Name::builder().unwrap();
         name.append_entry_by_nid(Nid::COMMONNAME, text).unwrap();
         name.build()
     };
     let mut builder = X509::builder().unwrap();
-    builder.set_version(if wish.v1 { 0 } else { 2 }).unwrap();
-    let serial = BigNum::from_u32(wish.serial).unwrap().to_asn1_integer().unwrap();
+    builder.set_version(if wanted.v1 { 0 } else { 2 }).unwrap();
+    let serial = BigNum::from_u32(wanted.serial).unwrap().to_asn1_integer().unwrap();
     builder.set_serial_number(&serial).unwrap();
-    let subject = name(&wish.name);
+    let subject = name(&wanted.name);
     builder.set_subject_name(&subject).unwrap();
     builder
         .set_issuer_name(issuer.map_or(&*subject, |issuer| issuer.certificate.subject_name()))
         .unwrap();
     builder
-        .set_not_before(&Asn1Time::from_unix(wish.from).unwrap())
+        .set_not_before(&Asn1Time::from_unix(wanted.from).unwrap())
         .unwrap();
     builder
-        .set_not_after(&Asn1Time::from_unix(wish.until).unwrap())
+        .set_not_after(&Asn1Time::from_unix(wanted.until).unwrap())
         .unwrap();
     builder.set_pubkey(key).unwrap();
-    if !wish.v1 {
-        extend(&mut builder, wish, issuer);
+    if !wanted.v1 {
+        extend(&mut builder, wanted, issuer);
     }
     let signer = issuer.map_or(key, |issuer| &issuer.key);
     let digest = if signer.id() == openssl::pkey::Id::ED25519 {
         MessageDigest::null()
     } else {
-        wish.digest
+        wanted.digest
     };
     builder.sign(signer, digest).unwrap();
     builder.build()
 }
 
-fn extend(builder: &mut X509Builder, wish: &Wish, issuer: Option<&Authority>) {
+fn extend(builder: &mut X509Builder, wanted: &Wish, issuer: Option<&Authority>) {
     let mut basic = BasicConstraints::new();
     basic.critical();
-    if wish.is_ca {
+    if wanted.is_ca {
         basic.ca();
-        if let Some(length) = wish.path_length {
+        if let Some(length) = wanted.path_length {
             basic.pathlen(length);
         }
     }
@@ -161,34 +161,34 @@ fn extend(builder: &mut X509Builder, wish: &Wish, issuer: Option<&Authority>) {
         let id = AuthorityKeyIdentifier::new().keyid(true).build(&context).unwrap();
         builder.append_extension(id).unwrap();
     }
-    if (!wish.is_ca || wish.limited) && (wish.server || wish.client) {
+    if (!wanted.is_ca || wanted.limited) && (wanted.server || wanted.client) {
         let mut usage = ExtendedKeyUsage::new();
-        if wish.server {
+        if wanted.server {
             usage.server_auth();
         }
-        if wish.client {
+        if wanted.client {
             usage.client_auth();
         }
         builder.append_extension(usage.build().unwrap()).unwrap();
     }
-    if !wish.dns.is_empty() || !wish.addresses.is_empty() {
+    if !wanted.dns.is_empty() || !wanted.addresses.is_empty() {
         let mut names = SubjectAlternativeName::new();
-        for dns in &wish.dns {
+        for dns in &wanted.dns {
             names.dns(dns);
         }
-        for address in &wish.addresses {
+        for address in &wanted.addresses {
             names.ip(address);
         }
         let context = builder.x509v3_context(issuer.map(|issuer| &*issuer.certificate), None);
         let names = names.build(&context).unwrap();
         builder.append_extension(names).unwrap();
     }
-    if let Some(kind) = wish.netscape {
+    if let Some(kind) = wanted.netscape {
         #[expect(deprecated, reason = "the openssl crate has no builder for it")]
         let extension = X509Extension::new(None, None, "nsCertType", kind).unwrap();
         builder.append_extension(extension).unwrap();
     }
-    if let Some((handshakes, certificates)) = wish.key_usage {
+    if let Some((handshakes, certificates)) = wanted.key_usage {
         let mut usage = KeyUsage::new();
         usage.critical().key_agreement();
         if handshakes {
@@ -201,9 +201,9 @@ fn extend(builder: &mut X509Builder, wish: &Wish, issuer: Option<&Authority>) {
     }
 }
 
-pub(crate) fn authority(wish: &Wish, issuer: Option<&Authority>) -> Authority {
+pub(crate) fn authority(wanted: &Wish, issuer: Option<&Authority>) -> Authority {
     let key = p256();
-    let certificate = sign(wish, &key, issuer);
+    let certificate = sign(wanted, &key, issuer);
     Authority { key, certificate }
 }
 
@@ -214,14 +214,14 @@ pub(crate) struct Made {
     pub(crate) leaf: Authority,
 }
 
-pub(crate) fn made(wish: &Wish) -> Made {
-    made_for(wish, p256())
+pub(crate) fn made(wanted: &Wish) -> Made {
+    made_for(wanted, p256())
 }
 
-pub(crate) fn made_for(wish: &Wish, key: PKey<Private>) -> Made {
+pub(crate) fn made_for(wanted: &Wish, key: PKey<Private>) -> Made {
     let root = authority(&Wish::authority("Root"), None);
     let intermediate = authority(&Wish::authority("Intermediate"), Some(&root));
-    let certificate = sign(wish, &key, Some(&intermediate));
+    let certificate = sign(wanted, &key, Some(&intermediate));
     Made {
         root,
         intermediate,

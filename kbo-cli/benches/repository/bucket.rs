@@ -30,7 +30,10 @@ impl Bench<'_> {
     pub(crate) fn run(&self, megabytes: usize) {
         let mut brokers = Brokers::new(self.work, megabytes, Batches::Usual);
         let storage = kbo::config::parse(&self.configuration("direct")).unwrap().storage;
-        let (folder, bucket) = (storage.repository.unwrap(), storage.second.unwrap().repository);
+        let (folder, bucket) = (
+            storage.repository().unwrap().clone(),
+            storage.copy_target().unwrap().settings.clone(),
+        );
         let [near, far] = [&folder, &bucket].map(|repository| self.there_and_back(repository, &brokers));
         let stored = size(&folder.path);
         let uploads = self.uploads(&folder.path);

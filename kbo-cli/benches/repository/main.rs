@@ -65,7 +65,7 @@ fn main() {
         && flag == "--fill"
     {
         let (config, _) = kbo::config::load(Some(Path::new(file))).unwrap();
-        let store = kbo_repository::Store::new(&config.storage.repository.unwrap(), config.cluster_name);
+        let store = kbo_repository::Store::new(config.storage.repository().unwrap(), config.cluster_name.clone());
         return store.fill(count.parse().unwrap()).unwrap();
     }
     let number = |at: usize, default: usize| arguments.get(at).map_or(default, |text| text.parse().unwrap());

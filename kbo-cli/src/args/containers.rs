@@ -1,6 +1,7 @@
 //! Arguments of commands that work on containers.
 
 use clap::Args;
+use kbo::cli::flaw::Invalid;
 
 /// How many nodes stop or start at the same time.
 #[derive(Debug, Default, Clone, Copy, Args)]
@@ -10,10 +11,10 @@ pub(crate) struct OrderArgs {
     pub(crate) parallel: Option<usize>,
 }
 
-fn nodes_at_once(text: &str) -> Result<usize, String> {
+fn nodes_at_once(text: &str) -> Result<usize, Invalid> {
     match text.parse() {
         Ok(nodes) if nodes > 0 => Ok(nodes),
-        _ => Err("must be a number of nodes, at least 1".to_owned()),
+        _ => Err("must be a number of nodes, at least 1".into()),
     }
 }
 

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 use kbo::cli::StoreKind;
 use kbo::cli::backups::Part;
+use kbo::cli::flaw::Invalid;
 use kbo::cli::types::ScheduleName;
 
 #[derive(Debug, Args)]
@@ -50,12 +51,12 @@ pub(crate) struct RepositoryCheckArgs {
     pub(crate) part: Option<Part>,
 }
 
-pub(super) fn part(text: &str) -> Result<Part, String> {
+pub(super) fn part(text: &str) -> Result<Part, Invalid> {
     let parsed = text.split_once('/').and_then(|(number, of)| {
         let (number, of) = (u32::from_str(number).ok()?, u32::from_str(of).ok()?);
         (1..=of).contains(&number).then_some(Part { number, of })
     });
-    parsed.ok_or_else(|| "write K/N with K from 1 to N, such as 1/7".to_owned())
+    parsed.ok_or_else(|| "write K/N with K from 1 to N, such as 1/7".into())
 }
 
 /// What to do with the repository's passwords.

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use kbo::cli::flaw::Invalid;
 
 use super::Time;
 
@@ -159,23 +160,23 @@ pub(crate) struct ReplayArgs {
     pub(crate) maps: Option<PathBuf>,
 }
 
-pub(super) fn address(text: &str) -> Result<String, String> {
+pub(super) fn address(text: &str) -> Result<String, Invalid> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
             Ok(text.to_owned())
         }
-        _ => Err("write a host and a port, such as kafka-1:9092".to_owned()),
+        _ => Err("write a host and a port, such as kafka-1:9092".into()),
     }
 }
 
-pub(super) fn setting(text: &str) -> Result<(String, String), String> {
+pub(super) fn setting(text: &str) -> Result<(String, String), Invalid> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("write a name and a value, such as retention.ms=-1".to_owned()),
+        _ => Err("write a name and a value, such as retention.ms=-1".into()),
     }
 }
 
-fn offsets(text: &str) -> Result<Range<i64>, String> {
+fn offsets(text: &str) -> Result<Range<i64>, Invalid> {
     let number = |text: &str, open: i64| match text {
         "" => Some(open),
         text => text.parse::<i64>().ok().filter(|offset| *offset >= 0),
@@ -188,7 +189,7 @@ fn offsets(text: &str) -> Result<Range<i64>, String> {
     };
     match parsed {
         Some((from, to)) if from < to => Ok(from..to),
-        _ => Err("write A..B with A less than B, A.., ..B, or a single offset".to_owned()),
+        _ => Err("write A..B with A less than B, A.., ..B, or a single offset".into()),
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::Context;
 use crate::answer::Answer;
-use crate::layout::with_hints;
+use crate::layout::with_hint;
 use crate::output;
 use crate::paint::Tone;
 
@@ -41,7 +41,8 @@ pub(super) fn show_plan(context: &Context, plan: &Plan) {
 
 /// The plan, with the hints of its findings on lines of their own.
 pub(super) fn described(plan: &Plan) -> String {
-    with_hints(&plan.to_string(), plan.findings().iter().map(|finding| &finding.hint))
+    let findings = plan.findings().iter().map(output::finding);
+    Vec::from_iter(std::iter::once(plan.outline()).chain(findings)).join("\n")
 }
 
 /// The answer of a dry run.
@@ -110,13 +111,22 @@ pub(super) fn answer(context: &Context, report: &Report) -> Answer {
         }
     }
     tracing::info!(outcome = ?report.outcome, "{}", report.verdict);
-    let hints = || report.failures.iter().map(|failure| &failure.hint);
     let refusals = report.findings.iter().filter(|one| one.severity == Severity::Refusal);
-    let failures = report.failures.iter().map(ToString::to_string);
+    let cited = report
+        .cited
+        .as_ref()
+        .and_then(|cited| Some((report.failures.get(cited.failure)?, &cited.verdict)));
     // Whoever discards stdout, as a cron job may, must still learn of a failure.
     let is_seen = context.global.json || output::is_one_stream();
-    let failures = failures.filter(|text| !(is_seen && report.verdict.contains(text)));
-    let failures = failures.map(|text| with_hints(&format!("failed: {text}"), hints()));
+    let failures = report
+        .failures
+        .iter()
+        .filter(|failure| !is_seen || cited.is_none_or(|(cited, _)| cited != *failure));
+    let failures = failures.map(|failure| with_hint(format!("failed: {}", failure.bare()), failure.hint.as_deref()));
+    let verdict = match cited {
+        Some((failure, verdict)) => with_hint(verdict.clone(), failure.hint.as_deref()),
+        None => report.verdict.clone(),
+    };
     let reasons = refusals.map(output::finding).chain(failures);
     reasons
         .fold(Answer::new(report.outcome, report), |answer, reason| {
@@ -125,7 +135,7 @@ pub(super) fn answer(context: &Context, report: &Report) -> Answer {
         .lifted()
         .about(report.id.as_ref())
         .warnings(report.warnings.clone())
-        .toned_verdict(tone(report.outcome), with_hints(&report.verdict, hints()))
+        .toned_verdict(tone(report.outcome), verdict)
 }
 
 pub(super) fn tone(outcome: Outcome) -> Tone {

@@ -323,7 +323,9 @@ async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
 
 async fn prepare(cli: &Cli, needs: Needs, mut config: Config, file: PathBuf, cancel: Cancel) -> Result<Context, Error> {
     if cli.global.second {
-        config = config.on_second().ok_or_else(Error::no_second)?;
+        config = config
+            .selecting(kbo::cli::RepositoryName::Second)
+            .ok_or_else(Error::no_second)?;
     }
     if let Some(nodes) = cli.command.parallel() {
         config.settings.overlap.nodes = nodes;

@@ -11,7 +11,7 @@ use crate::args::{KeyAction, RepositoryAction, RepositoryCheckArgs};
 use crate::output;
 
 pub(super) async fn run(context: &Context, action: &RepositoryAction) -> Ended {
-    if context.config().storage.repository.is_none() {
+    if context.config().storage.repository().is_none() {
         return Err(Error::new(Outcome::Usage, "kbo.toml names no repository").hint(
             "write repository = \"/backup/repository\" (or \"s3://BUCKET/PREFIX\") and password_file = \"/etc/kbo/repository.password\" under [storage]",
         ));

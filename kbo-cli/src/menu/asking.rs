@@ -174,7 +174,7 @@ fn part(menu: &mut Menu<'_>, entry: &Entry, backup: Option<&Listed>) -> Result<O
         return Ok(One::Settled(Answer::Nothing));
     }
     let only = |dataset: &Dataset| match dataset {
-        Dataset::Config => ("The configuration only", Answer::Words(&["--only", "config"])),
+        Dataset::Config | Dataset::StreamsState => ("The configuration only", Answer::Words(&["--only", "config"])),
         Dataset::Data => ("The data only", Answer::Words(&["--only", "data"])),
     };
     let mut choices = vec![("Everything: configuration and data", Answer::Nothing)];

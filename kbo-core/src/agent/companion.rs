@@ -20,7 +20,7 @@ use crate::run::stopped_by::{Exit, is_started_since};
 /// The watch over one container.
 pub(super) struct Keeper<'a> {
     pub(super) node: &'a dyn Host,
-    pub(super) duty: &'a PendingUndo,
+    pub(super) pending: &'a PendingUndo,
     pub(super) clock: &'a dyn Clock,
     pub(super) limits: &'a UndoLimits,
     /// Whether a client waits for the result, which shortens the watch.
@@ -36,7 +36,7 @@ impl Keeper<'_> {
             } if self.node.companion().is_some() => alone,
             other => return other,
         };
-        let (clock, limits, run) = (self.clock, self.limits, &self.duty.run);
+        let (clock, limits, run) = (self.clock, self.limits, &self.pending.run);
         // Kafka's Java clients give up after a minute.
         let (steady, within) = match self.is_awaited {
             true => (limits.settle / 2, limits.ready / 5),
@@ -97,7 +97,7 @@ impl Keeper<'_> {
         if !leases.seize(run) {
             return UndoOutcome::BySomebodyElse;
         }
-        if self.duty.agreed {
+        if self.pending.agreed {
             self.record(leases, &alone);
         }
         let container = self.node.container_name();
@@ -109,11 +109,11 @@ impl Keeper<'_> {
 
     /// Tells whoever takes the lease over who has started the container, and lets them take it.
     fn record(&self, leases: &mut Leases, alone: &StartedAlone) {
-        let run = &self.duty.run;
-        let noted = leases.note(run, self.duty.grace, |duty| {
-            duty.fired |= !duty.agreed;
-            duty.left = Some(alone.container.clone());
-            duty.alone = Some(alone.clone());
+        let run = &self.pending.run;
+        let noted = leases.note(run, self.pending.grace, |pending| {
+            pending.fired |= !pending.agreed;
+            pending.left = Some(alone.container.clone());
+            pending.alone = Some(alone.clone());
         });
         if let Err(error) = noted {
             tracing::warn!(%run, %error, "cannot record the container that was started here");

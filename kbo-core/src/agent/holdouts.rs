@@ -39,17 +39,17 @@ impl Holdouts {
     pub(super) async fn watch(
         &self,
         node: &dyn Host,
-        duty: &PendingUndo,
+        pending: &PendingUndo,
         limits: &UndoLimits,
         clock: &dyn Clock,
     ) -> Infallible {
         // If the client was lost because this node has no network, kbo is alive and keeps the controllers as they are.
-        while node.may_be_cut_off_from(&duty.voters).await {
+        while node.may_be_cut_off_from(&pending.voters).await {
             clock.sleep(limits.poll).await;
         }
         // Until then, a controller that comes up counts. Later it may be one that has swapped back at the same time as this node.
-        let booted = clock.monotonic() + limits.settle.max(duty.grace);
-        let mut watched = duty.voters.clone();
+        let booted = clock.monotonic() + limits.settle.max(pending.grace);
+        let mut watched = pending.voters.clone();
         let stopped = node.left_stopped(&watched).await;
         watched.retain(|voter| !stopped.contains(voter));
         if watched.is_empty() && !stopped.is_empty() {

@@ -40,10 +40,10 @@ pub trait LeaseStore: Send + Sync {
     fn list(&self) -> Result<Vec<LeaseName>, NodeError>;
 
     /// Creates and locks a lease. Returns false if the node has no place for it yet.
-    fn put(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<bool, NodeError>;
+    fn put(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<bool, NodeError>;
 
     /// Appends the new state of a duty to a lease that this agent has created.
-    fn append(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<(), NodeError>;
+    fn append(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<(), NodeError>;
 
     /// Renames a lease, whoever holds it. Returns false if it no longer exists. A lock is kept.
     fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError>;

@@ -19,7 +19,7 @@ use crate::ports::node::{LeaseFacts, NodeError, Owner};
 
 /// The duties of this agent.
 pub struct Leases {
-    pub(super) shelf: Box<dyn LeaseStore>,
+    pub(super) lease_store: Box<dyn LeaseStore>,
     clock: Arc<dyn Clock>,
     holder: String,
     owner: Option<Owner>,
@@ -29,7 +29,7 @@ pub struct Leases {
 }
 
 pub(super) struct Held {
-    pub(super) duty: PendingUndo,
+    pub(super) pending: PendingUndo,
     /// Its file; `None` if the node has no place for it yet.
     slip: Option<LeaseName>,
 }
@@ -69,9 +69,9 @@ const LOOK: Duration = Duration::from_millis(100);
 
 impl Leases {
     /// Creates an empty set. `holder` identifies this agent among all agents of the node, dead or alive.
-    pub fn new(shelf: Box<dyn LeaseStore>, holder: String, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(lease_store: Box<dyn LeaseStore>, holder: String, clock: Arc<dyn Clock>) -> Self {
         Self {
-            shelf,
+            lease_store,
             clock,
             holder,
             owner: None,
@@ -86,8 +86,8 @@ impl Leases {
     }
 
     /// The current duties, oldest run first.
-    pub fn duties(&self) -> Vec<PendingUndo> {
-        self.held.values().map(|held| held.duty.clone()).collect()
+    pub fn pending_undos(&self) -> Vec<PendingUndo> {
+        self.held.values().map(|held| held.pending.clone()).collect()
     }
 
     /// Changes a run's duty, taking the lease first if necessary. Durable on return.
@@ -100,27 +100,27 @@ impl Leases {
         grace: Duration,
         change: impl FnOnce(&mut PendingUndo),
     ) -> Result<(), NodeError> {
-        let mut duty = match self.held.get(run) {
-            Some(held) => held.duty.clone(),
+        let mut pending = match self.held.get(run) {
+            Some(held) => held.pending.clone(),
             None => PendingUndo {
                 owner: self.owner.clone(),
                 ..PendingUndo::new(run.clone(), grace)
             },
         };
-        let before = duty.clone();
-        change(&mut duty);
+        let before = pending.clone();
+        change(&mut pending);
         match self.held.get(run).and_then(|held| held.slip.clone()) {
             None => {
                 // While a machine is restored from nothing, there may be no place for a lease. Staging creates it, and
                 // the next call uses it.
                 let slip = self.slip(run, State::Held);
-                let slip = self.shelf.put(&slip, &duty)?.then_some(slip);
-                self.held.insert(run.clone(), Held { duty, slip });
+                let slip = self.lease_store.put(&slip, &pending)?.then_some(slip);
+                self.held.insert(run.clone(), Held { pending, slip });
             }
-            Some(slip) if duty != before => {
-                self.shelf.append(&slip, &duty)?;
+            Some(slip) if pending != before => {
+                self.lease_store.append(&slip, &pending)?;
                 if let Some(held) = self.held.get_mut(run) {
-                    held.duty = duty;
+                    held.pending = pending;
                 }
             }
             Some(_) => {}
@@ -133,8 +133,8 @@ impl Leases {
     /// # Errors
     /// Fails if a file cannot be written.
     pub fn note_all(&mut self, change: impl Fn(&mut PendingUndo)) -> Result<(), NodeError> {
-        for duty in self.duties() {
-            self.note(&duty.run, duty.grace, &change)?;
+        for pending in self.pending_undos() {
+            self.note(&pending.run, pending.grace, &change)?;
         }
         Ok(())
     }
@@ -149,14 +149,14 @@ impl Leases {
             if self.has_abandoned(&found) {
                 continue;
             }
-            let is_alive = self.shelf.is_locked(&found);
+            let is_alive = self.lease_store.is_locked(&found);
             if claimant.runs.contains(&found.run) && !self.is_of_another_centre(claimant, &found) {
                 if found.state == State::Undoing && is_alive {
                     return Ok(Taken::Busy);
                 }
                 // Its holder may have seized it since the listing.
                 if !self.take_over(&found).await?
-                    && self.shelf.is_there(&LeaseName {
+                    && self.lease_store.is_there(&LeaseName {
                         state: State::Undoing,
                         ..found
                     })
@@ -169,22 +169,22 @@ impl Leases {
                 continue;
             }
             // The lease has been removed meanwhile.
-            let Ok(Some(duty)) = self.shelf.read(&found) else {
+            let Ok(Some(pending)) = self.lease_store.read(&found) else {
                 continue;
             };
-            let same = match (&claimant.owner, &duty.owner) {
+            let same = match (&claimant.owner, &pending.owner) {
                 (Some(ours), Some(theirs)) => ours.is_of_the_same_centre(theirs),
                 _ => false,
             };
             if !same {
-                match self.precedence(&duty) {
+                match self.precedence(&pending) {
                     Precedence::Ours => continue,
-                    Precedence::Theirs => return Ok(Taken::ByAnother(Box::new(duty))),
+                    Precedence::Theirs => return Ok(Taken::ByAnother(Box::new(pending))),
                     Precedence::OursOnceTheyGiveWay => return Ok(Taken::Busy),
                 }
             }
             // Another run of the same store does not conflict if it has not stopped this node, or has started it again.
-            if duty.is_grave() {
+            if pending.is_grave() {
                 return Ok(Taken::Busy);
             }
         }
@@ -197,12 +197,12 @@ impl Leases {
         if !theirs.claiming {
             return Precedence::Theirs;
         }
-        let ours = || self.held.values().map(|held| &held.duty);
-        if ours().any(|duty| !duty.claiming) {
+        let ours = || self.held.values().map(|held| &held.pending);
+        if ours().any(|pending| !pending.claiming) {
             return Precedence::Ours;
         }
-        let rank = |duty: &PendingUndo| {
-            let owner = duty.owner.clone()?;
+        let rank = |pending: &PendingUndo| {
+            let owner = pending.owner.clone()?;
             Some((owner.since, owner.store, owner.host, owner.pid))
         };
         match ours().map(rank).min() {
@@ -213,8 +213,8 @@ impl Leases {
 
     /// Whether a run belongs to another centre although it has the same id: two schedules may start in the same second.
     fn is_of_another_centre(&self, claimant: &Claimant, found: &LeaseName) -> bool {
-        let duty = self.shelf.read(found).ok().flatten();
-        let theirs = duty.and_then(|duty| duty.owner);
+        let pending = self.lease_store.read(found).ok().flatten();
+        let theirs = pending.and_then(|pending| pending.owner);
         let owners = claimant.owner.as_ref().zip(theirs.as_ref());
         owners.is_some_and(|(ours, theirs)| ours.is_of_another_centre(theirs)) && !planted::is(Planted::RunsByName)
     }
@@ -225,11 +225,11 @@ impl Leases {
     /// Fails if the folder cannot be read.
     pub(super) fn dead(&self, claimant: &Claimant) -> Result<Vec<(LeaseName, PendingUndo)>, NodeError> {
         let others = self.others()?.into_iter();
-        let dead = others.filter(|found| !claimant.runs.contains(&found.run) && !self.shelf.is_locked(found));
-        let left = dead.filter_map(|found| Some((self.shelf.read(&found).ok()??, found)));
+        let dead = others.filter(|found| !claimant.runs.contains(&found.run) && !self.lease_store.is_locked(found));
+        let left = dead.filter_map(|found| Some((self.lease_store.read(&found).ok()??, found)));
         Ok(left
-            .filter(|(duty, _)| duty.is_grave())
-            .map(|(duty, found)| (found, duty))
+            .filter(|(pending, _)| pending.is_grave())
+            .map(|(pending, found)| (found, pending))
             .collect())
     }
 
@@ -258,38 +258,38 @@ impl Leases {
     /// Returns whether there was a duty to take over.
     async fn take_over(&mut self, found: &LeaseName) -> Result<bool, NodeError> {
         let mine = self.slip(&found.run, State::Claimed);
-        if !self.shelf.rename(found, &mine)? {
+        if !self.lease_store.rename(found, &mine)? {
             return Ok(false);
         }
         tracing::info!(run = %found.run, from = %found.holder, "taking over the lease of another agent");
         // The previous holder may still be stopping the container, and an earlier start would be lost. The engine ends
         // the stop after its timeout.
         let begun = self.clock.monotonic();
-        let duty = loop {
-            let duty = self.shelf.read(&mine)?;
-            match duty {
-                Some(duty)
-                    if duty.stopping
-                        && self.shelf.is_locked(&mine)
-                        && self.clock.monotonic() - begun < duty.stop_within + STOP_MARGIN =>
+        let pending = loop {
+            let pending = self.lease_store.read(&mine)?;
+            match pending {
+                Some(pending)
+                    if pending.stopping
+                        && self.lease_store.is_locked(&mine)
+                        && self.clock.monotonic() - begun < pending.stop_within + STOP_MARGIN =>
                 {
                     self.clock.sleep(LOOK).await;
                 }
-                duty => break duty,
+                pending => break pending,
             }
         };
-        let was_there = duty.is_some();
-        if let Some(duty) = duty {
-            let noted = self.note(&found.run, duty.grace, |ours| ours.inherit(duty));
+        let was_there = pending.is_some();
+        if let Some(pending) = pending {
+            let noted = self.note(&found.run, pending.grace, |ours| ours.inherit(pending));
             if let Err(error) = noted {
                 // If the disk is full, the lease stays with its previous holder. Otherwise nobody would undo the run.
-                let _ = self.shelf.rename(&mine, found);
+                let _ = self.lease_store.rename(&mine, found);
                 return Err(error);
             }
         } else {
             tracing::warn!(run = %mine.run, "cannot read the lease; there is nothing to take over");
         }
-        self.shelf.remove(&mine)?;
+        self.lease_store.remove(&mine)?;
         Ok(was_there)
     }
 
@@ -300,13 +300,13 @@ impl Leases {
     pub fn facts(&self) -> Result<Vec<LeaseFacts>, NodeError> {
         let mut facts = Vec::new();
         for found in self.others()? {
-            let is_alive = self.shelf.is_locked(&found);
-            if let Ok(Some(duty)) = self.shelf.read(&found) {
+            let is_alive = self.lease_store.is_locked(&found);
+            if let Ok(Some(pending)) = self.lease_store.read(&found) {
                 facts.push(LeaseFacts {
                     run: found.run,
-                    window_open: duty.is_grave(),
+                    window_open: pending.is_grave(),
                     is_alive,
-                    owner: duty.owner,
+                    owner: pending.owner,
                 });
             }
         }
@@ -318,7 +318,7 @@ impl Leases {
     pub fn abandon(&mut self, run: &RunId) {
         self.put_aside.remove(run);
         if let Some(Held { slip: Some(slip), .. }) = self.held.remove(run) {
-            self.shelf.leave(&slip);
+            self.lease_store.leave(&slip);
         }
     }
 
@@ -341,12 +341,12 @@ impl Leases {
     pub fn runs_of_others(&mut self) -> Result<Vec<RunId>, NodeError> {
         let mut runs = Vec::new();
         for found in self.others()? {
-            let duty = self.shelf.read(&found);
-            let may_be_grave = duty.map_or(true, |duty| duty.is_some_and(|duty| duty.is_grave()));
-            if self.shelf.is_locked(&found) || may_be_grave {
+            let pending = self.lease_store.read(&found);
+            let may_be_grave = pending.map_or(true, |pending| pending.is_some_and(|pending| pending.is_grave()));
+            if self.lease_store.is_locked(&found) || may_be_grave {
                 runs.push(found.run);
             } else {
-                let _ = self.shelf.remove(&found);
+                let _ = self.lease_store.remove(&found);
             }
         }
         Ok(runs)
@@ -355,7 +355,7 @@ impl Leases {
     /// Whether this agent still holds the lease of a run.
     pub fn is_ours(&self, run: &RunId) -> bool {
         match self.held.get(run) {
-            Some(Held { slip: Some(slip), .. }) => self.shelf.is_there(slip),
+            Some(Held { slip: Some(slip), .. }) => self.lease_store.is_there(slip),
             Some(_) => true,
             None => false,
         }
@@ -364,7 +364,7 @@ impl Leases {
     /// Whether another agent has seized the lease of a run, and is still at work under it.
     pub(super) fn is_seized_by_another(&self, run: &RunId) -> bool {
         let is_it =
-            |found: &LeaseName| found.run == *run && found.state == State::Undoing && self.shelf.is_locked(found);
+            |found: &LeaseName| found.run == *run && found.state == State::Undoing && self.lease_store.is_locked(found);
         self.others().is_ok_and(|others| others.iter().any(is_it))
     }
 
@@ -375,7 +375,7 @@ impl Leases {
 
     /// Whether another agent had begun to undo the run before this one took over.
     pub fn has_fired(&self, run: &RunId) -> bool {
-        self.held.get(run).is_some_and(|held| held.duty.fired)
+        self.held.get(run).is_some_and(|held| held.pending.fired)
     }
 
     /// Claims a duty exclusively, so that nobody takes it over while it is carried out. Returns false if somebody
@@ -393,7 +393,7 @@ impl Leases {
         let to = self.slip(run, state);
         match self.held.get_mut(run) {
             Some(Held { slip: Some(slip), .. }) => {
-                let moved = self.shelf.rename(slip, &to).unwrap_or(false);
+                let moved = self.lease_store.rename(slip, &to).unwrap_or(false);
                 if moved {
                     *slip = to;
                 }
@@ -408,18 +408,18 @@ impl Leases {
     pub fn drop_run(&mut self, run: &RunId) {
         self.put_aside.remove(run);
         if let Some(Held { slip: Some(slip), .. }) = self.held.remove(run) {
-            if let Err(error) = self.shelf.remove(&slip) {
+            if let Err(error) = self.lease_store.remove(&slip) {
                 tracing::warn!(%run, %error, "cannot remove the lease");
             }
-            self.shelf.leave(&slip);
+            self.lease_store.leave(&slip);
         }
-        self.shelf.tidy();
+        self.lease_store.tidy();
     }
 
     /// Releases all leases.
     pub fn drop_all(&mut self) {
-        for duty in self.duties() {
-            self.drop_run(&duty.run);
+        for pending in self.pending_undos() {
+            self.drop_run(&pending.run);
         }
     }
 
@@ -434,7 +434,7 @@ impl Leases {
     /// The leases that this agent does not hold, also those that it has [abandoned](Self::abandon).
     fn others(&self) -> Result<Vec<LeaseName>, NodeError> {
         let is_held = |slip: &LeaseName| slip.holder == self.holder && self.held.contains_key(&slip.run);
-        let mut slips = self.shelf.list()?;
+        let mut slips = self.lease_store.list()?;
         slips.retain(|slip| !is_held(slip) && slip.state != State::Undone);
         Ok(slips)
     }

@@ -14,10 +14,10 @@ impl Leases {
     /// Turns a completed duty into a note about the started container. If there is no file, or it cannot be written,
     /// the lease is released instead.
     pub fn leave_note(&mut self, run: &RunId, alone: StartedAlone) {
-        let noted = self.note(run, Duration::ZERO, |duty| {
-            (duty.start, duty.stopping, duty.agreed) = (false, false, false);
-            duty.swapped.clear();
-            duty.alone = Some(alone);
+        let noted = self.note(run, Duration::ZERO, |pending| {
+            (pending.start, pending.stopping, pending.agreed) = (false, false, false);
+            pending.swapped.clear();
+            pending.alone = Some(alone);
         });
         if let Err(error) = &noted {
             tracing::warn!(%run, %error, "cannot record the container that was started here");
@@ -29,8 +29,8 @@ impl Leases {
 
     /// Records in the note that the container has become ready. If the note was removed, nobody needs it any more.
     pub fn note_ready(&mut self, run: &RunId) {
-        let noted = self.note(run, Duration::ZERO, |duty| {
-            if let Some(alone) = &mut duty.alone {
+        let noted = self.note(run, Duration::ZERO, |pending| {
+            if let Some(alone) = &mut pending.alone {
                 alone.ready = true;
             }
         });
@@ -44,7 +44,7 @@ impl Leases {
     /// # Errors
     /// Fails if the folder cannot be read.
     pub fn started_alone(&self) -> Result<Vec<StartedAlone>, NodeError> {
-        let duties = self.held.values().filter_map(|held| held.duty.alone.clone());
+        let duties = self.held.values().filter_map(|held| held.pending.alone.clone());
         let notes = self.notes()?.into_iter().map(|(_, alone)| alone);
         Ok(duties.chain(notes).collect())
     }
@@ -55,19 +55,22 @@ impl Leases {
     /// Fails if the folder cannot be read.
     pub fn remove_notes(&mut self, which: impl Fn(&StartedAlone) -> bool) -> Result<(), NodeError> {
         for (slip, _) in self.notes()?.iter().filter(|(_, alone)| which(alone)) {
-            let _ = self.shelf.remove(slip).inspect_err(|error| tracing::warn!("{error}"));
+            let _ = self
+                .lease_store
+                .remove(slip)
+                .inspect_err(|error| tracing::warn!("{error}"));
         }
-        self.shelf.tidy();
+        self.lease_store.tidy();
         Ok(())
     }
 
     fn notes(&self) -> Result<Vec<(LeaseName, StartedAlone)>, NodeError> {
         let slips = self
-            .shelf
+            .lease_store
             .list()?
             .into_iter()
             .filter(|slip| slip.state == State::Undone);
-        let read = |slip: LeaseName| Some((self.shelf.read(&slip).ok()??.alone?, slip));
+        let read = |slip: LeaseName| Some((self.lease_store.read(&slip).ok()??.alone?, slip));
         Ok(slips.filter_map(read).map(|(alone, slip)| (slip, alone)).collect())
     }
 }

@@ -24,25 +24,25 @@ impl<H: Host> Agent<H> {
         self.own(Some(&request.run)).await?;
         let Some(lease) = &request.lease else {
             // A stop that is meant to last overrides the restart that a vanished run would have required.
-            self.leases.note_all(|duty| duty.start = false)?;
+            self.leases.note_all(|pending| pending.start = false)?;
             return self.stop_for_good(request).await;
         };
         let before = self.node.look().await?;
         let is_up = before.state.is_up();
         let was_to_start = self
             .leases
-            .duties()
+            .pending_undos()
             .iter()
-            .any(|duty| duty.run == request.run && duty.start);
-        let noted = |duty: &mut PendingUndo| {
-            duty.start |= is_up && !planted::is(Planted::StopTakesNoLease);
+            .any(|pending| pending.run == request.run && pending.start);
+        let noted = |pending: &mut PendingUndo| {
+            pending.start |= is_up && !planted::is(Planted::StopTakesNoLease);
             if is_up {
-                duty.left = Some(before);
+                pending.left = Some(before);
             }
-            duty.stopping = is_up;
-            duty.stop_within = request.timeout;
-            duty.grace = lease.grace;
-            duty.turn = lease.turn;
+            pending.stopping = is_up;
+            pending.stop_within = request.timeout;
+            pending.grace = lease.grace;
+            pending.turn = lease.turn;
         };
         self.bind(&request.run, lease.grace, noted).await?;
         // Look up the controllers while they still run, and during the stop, so that it does not prolong the window.
@@ -54,19 +54,19 @@ impl<H: Host> Agent<H> {
             Ok(StopOutcome::Stopped) => self.left().await,
             _ => None,
         };
-        self.leases.note(&request.run, lease.grace, |duty| {
-            duty.stopping = false;
+        self.leases.note(&request.run, lease.grace, |pending| {
+            pending.stopping = false;
             // The container had just ended, by itself or stopped by somebody else. kbo starts only what it has stopped.
-            duty.start &= was_to_start || outcome != Ok(StopOutcome::AlreadyStopped);
+            pending.start &= was_to_start || outcome != Ok(StopOutcome::AlreadyStopped);
             if left.is_some() {
-                duty.left = left;
+                pending.left = left;
             }
             // A repeated stop may find some of them down already. After the swap it may find some that only run for the restore.
-            if !was_to_start || duty.swapped.is_empty() {
-                duty.wait_for.extend(controllers);
+            if !was_to_start || pending.swapped.is_empty() {
+                pending.wait_for.extend(controllers);
             }
-            duty.wait_for.sort();
-            duty.wait_for.dedup();
+            pending.wait_for.sort();
+            pending.wait_for.dedup();
         })?;
         outcome
     }
@@ -80,25 +80,25 @@ impl<H: Host> Agent<H> {
     /// A stop after which the agent starts nothing. The run may still be undone, so its lease tells that the stop is under way.
     async fn stop_for_good(&mut self, request: &StopRequest) -> Result<StopOutcome, NodeError> {
         let before = self.glance().await;
-        self.note_if_possible(|duty| {
-            (duty.stopping, duty.stop_within) = (true, request.timeout);
-            duty.left.clone_from(&before);
+        self.note_if_possible(|pending| {
+            (pending.stopping, pending.stop_within) = (true, request.timeout);
+            pending.left.clone_from(&before);
         });
         let outcome = self.node.stop(request).await;
-        self.note_if_possible(|duty| duty.stopping = false);
+        self.note_if_possible(|pending| pending.stopping = false);
         outcome
     }
 
     /// Waits for a stop that came with a lease of a dead agent. The engine completes it all the same. Until then the container
     /// looks as if it needed no start.
     pub(super) async fn await_inherited_stop(&mut self) {
-        let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.stopping) else {
+        let Some(pending) = self.leases.pending_undos().into_iter().find(|pending| pending.stopping) else {
             return;
         };
         let requested_by = self.clock.monotonic() + STOP_MARGIN;
-        let until = requested_by + duty.stop_within;
+        let until = requested_by + pending.stop_within;
         let is_over = |now: ContainerNow| {
-            !now.state.is_up() || duty.left.as_ref().is_some_and(|left| is_started_since(left, &now))
+            !now.state.is_up() || pending.left.as_ref().is_some_and(|left| is_started_since(left, &now))
         };
         while !self.glance().await.is_some_and(is_over) && self.clock.monotonic() < until {
             if self.clock.monotonic() > requested_by && !self.node.may_be_stopping().await {
@@ -106,7 +106,7 @@ impl<H: Host> Agent<H> {
             }
             self.clock.sleep(self.times.undo.poll).await;
         }
-        self.note_if_possible(|duty| duty.stopping = false);
+        self.note_if_possible(|pending| pending.stopping = false);
     }
 
     /// For notes about a stop without which the run can go on, if the disk is full.
@@ -128,13 +128,13 @@ impl<H: Host> Agent<H> {
         let is_undoing = self.standing.claim.as_ref().is_some_and(|claim| claim.undoing);
         // If the container stops after this, somebody else has stopped it, and that is not undone. Swapped data may
         // still be reverted: if the client vanishes now, the container has to run again on the previous data.
-        self.leases.note_all(|duty| {
-            duty.turn.on_trial &= !is_undoing;
-            duty.taken_back = false;
-            duty.turn.note_backup();
-            duty.start &= !duty.swapped.is_empty() || duty.turn.on_trial;
+        self.leases.note_all(|pending| {
+            pending.turn.on_trial &= !is_undoing;
+            pending.taken_back = false;
+            pending.turn.note_backup();
+            pending.start &= !pending.swapped.is_empty() || pending.turn.on_trial;
             if left.is_some() {
-                duty.left.clone_from(&left);
+                pending.left.clone_from(&left);
             }
         })?;
         Ok(outcome)

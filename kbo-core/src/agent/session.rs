@@ -186,12 +186,12 @@ impl<H: Host> Agent<H> {
     /// # Errors
     /// Fails if the lease is lost or the node reports an error.
     pub async fn serving(&mut self, request: &ServingRequest) -> Result<ServingAnswer, NodeError> {
-        let has_own_data = |duty: &PendingUndo| duty.swapped.is_empty() && !duty.fired;
+        let has_own_data = |pending: &PendingUndo| pending.swapped.is_empty() && !pending.fired;
         match request {
             ServingRequest::Keep { run, .. } => self.own(Some(run)).await?,
             ServingRequest::StageDisplaced { run, .. } => self.begin(run).await?,
             // A start may have removed the lease together with the node's own data, and the run has to see that.
-            ServingRequest::Topics(_) if self.leases.duties().iter().any(has_own_data) => {}
+            ServingRequest::Topics(_) if self.leases.pending_undos().iter().any(has_own_data) => {}
             _ => self.still_holds()?,
         }
         self.node.serving(request).await
@@ -224,7 +224,7 @@ impl<H: Host> Agent<H> {
             return Ok(());
         }
         match self.leases.take(&self.claimant(Some(&run))).await? {
-            Taken::ByAnother(duty) => Err(self.taken(&duty)),
+            Taken::ByAnother(pending) => Err(self.taken(&pending)),
             _ => {
                 self.await_inherited_stop().await;
                 self.still_holds()
@@ -242,8 +242,8 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    fn taken(&self, duty: &PendingUndo) -> NodeError {
-        NodeError::taken(self.node.name(), &duty.run, duty.owner.as_ref())
+    fn taken(&self, pending: &PendingUndo) -> NodeError {
+        NodeError::taken(self.node.name(), &pending.run, pending.owner.as_ref())
     }
 
     /// Whether somebody else has the run's lease, or had begun to undo the run before this session took over.
@@ -287,7 +287,7 @@ impl<H: Host> Agent<H> {
                     self.await_inherited_stop().await;
                     return self.still_holds();
                 }
-                Taken::ByAnother(duty) => return Err(self.taken(&duty)),
+                Taken::ByAnother(pending) => return Err(self.taken(&pending)),
                 Taken::Busy => {}
             }
             // A run that has already lost the lease does not wait. Only the process that undoes it does.
@@ -329,16 +329,16 @@ impl<H: Host> Agent<H> {
             if let Some(run) = claim.run.as_ref().filter(|run| !self.leases.is_ours(run)) {
                 self.leases.abandon(run);
             }
-            for duty in self
+            for pending in self
                 .leases
-                .duties()
+                .pending_undos()
                 .iter()
-                .filter(|duty| Some(&duty.run) == claim.run.as_ref())
+                .filter(|pending| Some(&pending.run) == claim.run.as_ref())
             {
-                self.leases.note(&duty.run, duty.grace, |duty| {
-                    duty.agreed = false;
+                self.leases.note(&pending.run, pending.grace, |pending| {
+                    pending.agreed = false;
                     if claim.running_voters == 0 {
-                        duty.lose_voters();
+                        pending.lose_voters();
                     }
                 })?;
             }
@@ -363,11 +363,12 @@ impl<H: Host> Agent<H> {
         if let Some(run) = claim.run.as_ref().filter(|_| !claim.undoing) {
             let grace = claim.grace.max(self.times.grace);
             self.shows(run, grace).await?;
-            let is_due = |duty: &PendingUndo| duty.run == *run && duty.voters.is_empty() && !duty.is_grave();
-            if claim.running_voters > 0 && self.leases.duties().iter().any(is_due) {
+            let is_due =
+                |pending: &PendingUndo| pending.run == *run && pending.voters.is_empty() && !pending.is_grave();
+            if claim.running_voters > 0 && self.leases.pending_undos().iter().any(is_due) {
                 let voters = observable_voters(&self.node, claim.running_voters).await;
                 // Without them, the node stays down if it has to undo the run alone.
-                let _ = (self.leases.note(run, grace, |duty| duty.voters = voters)).inspect_err(
+                let _ = (self.leases.note(run, grace, |pending| pending.voters = voters)).inspect_err(
                     |error| tracing::warn!(%run, %error, "cannot record the addresses of the controllers"),
                 );
             }
@@ -386,7 +387,7 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`] if another centre has claimed the node at the same moment and has precedence.
     async fn shows(&mut self, run: &RunId, grace: Duration) -> Result<(), NodeError> {
         let is_new = !self.leases.is_ours(run);
-        if let Err(error) = self.leases.note(run, grace, |duty| duty.claiming = is_new) {
+        if let Err(error) = self.leases.note(run, grace, |pending| pending.claiming = is_new) {
             // The disk may be full. That is no reason to refuse the run.
             tracing::warn!(%run, %error, "cannot write the lease; other centres do not see this run");
             return Ok(());
@@ -396,7 +397,7 @@ impl<H: Host> Agent<H> {
                 self.leases.drop_run(run);
                 return Err(error);
             }
-            self.leases.note(run, grace, |duty| duty.claiming = false)?;
+            self.leases.note(run, grace, |pending| pending.claiming = false)?;
         }
         Ok(())
     }
@@ -404,10 +405,18 @@ impl<H: Host> Agent<H> {
     /// Whether the run holds its lease. If the lease had expired, the answer to an undo's claim reports this. From then
     /// on it is a normal lease again.
     fn renew(&mut self, run: &RunId, undoing: bool) -> bool {
-        let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.run == *run) else {
+        let Some(pending) = self
+            .leases
+            .pending_undos()
+            .into_iter()
+            .find(|pending| pending.run == *run)
+        else {
             return false;
         };
-        if let Err(error) = self.leases.note(run, duty.grace, |duty| duty.fired &= !undoing) {
+        if let Err(error) = self
+            .leases
+            .note(run, pending.grace, |pending| pending.fired &= !undoing)
+        {
             // The disk may be full. In that case the undo will not notice if the node acts on its own.
             tracing::warn!(%run, %error, "cannot record that the lease is held again");
             return false;
@@ -449,8 +458,12 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
     pub async fn holds(&mut self, run: &RunId) -> Result<Held, NodeError> {
         self.own(Some(run)).await?;
-        let noted = self.leases.duties().into_iter().find(|duty| duty.run == *run);
-        let noted = noted.map(|duty| duty.swapped).unwrap_or_default();
+        let noted = self
+            .leases
+            .pending_undos()
+            .into_iter()
+            .find(|pending| pending.run == *run);
+        let noted = noted.map(|pending| pending.swapped).unwrap_or_default();
         let found = self.node.swapped(run).await?;
         if self.standing.claim.as_ref().is_some_and(|claim| claim.undoing) {
             // An undo needs to know where the data are, whoever put them there. This includes partial swaps, since the
@@ -471,9 +484,14 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
     pub async fn agree(&mut self, run: &RunId) -> Result<(), NodeError> {
         self.own(Some(run)).await?;
-        if let Some(duty) = self.leases.duties().into_iter().find(|duty| duty.run == *run) {
-            self.leases.note(run, duty.grace, |duty| {
-                duty.agreed = !planted::is(Planted::AgreementForgotten);
+        if let Some(pending) = self
+            .leases
+            .pending_undos()
+            .into_iter()
+            .find(|pending| pending.run == *run)
+        {
+            self.leases.note(run, pending.grace, |pending| {
+                pending.agreed = !planted::is(Planted::AgreementForgotten);
             })?;
         }
         Ok(())
@@ -508,13 +526,13 @@ impl<H: Host> Agent<H> {
     /// [`NodeErrorKind::Taken`], [`NodeErrorKind::LeaseLost`], or an error of the node.
     pub async fn swap(&mut self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         self.own(Some(&request.run)).await?;
-        let noted = |duty: &mut PendingUndo| {
+        let noted = |pending: &mut PendingUndo| {
             if !planted::is(Planted::SwapNotInLease) {
-                duty.swapped.extend(&request.datasets);
+                pending.swapped.extend(&request.datasets);
             }
-            duty.turn.note_backup();
-            duty.swapped.sort();
-            duty.swapped.dedup();
+            pending.turn.note_backup();
+            pending.swapped.sort();
+            pending.swapped.dedup();
         };
         self.bind(&request.run, self.times.grace, noted).await?;
         self.exclude_others(&request.run)?;
@@ -545,8 +563,8 @@ impl<H: Host> Agent<H> {
         self.leases.yield_back(&request.run);
         let outcome = outcome?;
         if self.leases.is_ours(&request.run) {
-            self.leases.note(&request.run, self.times.grace, |duty| {
-                duty.swapped.retain(|dataset| !request.datasets.contains(dataset));
+            self.leases.note(&request.run, self.times.grace, |pending| {
+                pending.swapped.retain(|dataset| !request.datasets.contains(dataset));
             })?;
         }
         Ok(outcome)
@@ -571,7 +589,7 @@ impl<H: Host> Agent<H> {
                     return self.node.clean(&CleanRequest::Orphans { keep }).await;
                 }
                 keep.extend(self.leases.runs_of_others()?);
-                keep.extend(self.leases.duties().into_iter().map(|duty| duty.run));
+                keep.extend(self.leases.pending_undos().into_iter().map(|pending| pending.run));
                 self.leases.remove_notes(|alone| !keep.contains(&alone.run))?;
                 return self.node.clean(&CleanRequest::Orphans { keep }).await;
             }
@@ -580,17 +598,17 @@ impl<H: Host> Agent<H> {
         self.standing.lets_go();
         if self.leases.is_ours(&run) {
             // The replaced data are removed now, so swapping back becomes impossible.
-            self.leases.note(&run, self.times.grace, |duty| {
-                duty.swapped.clear();
-                duty.turn.withhold();
+            self.leases.note(&run, self.times.grace, |pending| {
+                pending.swapped.clear();
+                pending.turn.withhold();
             })?;
         }
         let report = self.node.clean(&request).await?;
         if self
             .leases
-            .duties()
+            .pending_undos()
             .iter()
-            .any(|duty| duty.run == run && !duty.is_grave())
+            .any(|pending| pending.run == run && !pending.is_grave())
         {
             self.leases.drop_run(&run);
         }

@@ -52,8 +52,8 @@ const DISCARDED: Duration = Duration::from_secs(10);
 
 /// Waits for the grace period of each duty, then carries out those that nobody has taken over.
 pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimits, clock: &dyn Clock) {
-    for duty in leases.duties() {
-        let is_watched = awaits_controllers(node, &duty);
+    for pending in leases.pending_undos() {
+        let is_watched = awaits_controllers(node, &pending);
         let holdouts = if is_watched {
             Holdouts::unknown()
         } else {
@@ -61,15 +61,18 @@ pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimi
         };
         let is_over = tokio::select! {
             biased;
-            never = holdouts.watch(node, &duty, limits, clock), if is_watched => match never {},
-            is_over = undo_one(node, leases, &duty, &holdouts, limits, clock) => is_over,
+            never = holdouts.watch(node, &pending, limits, clock), if is_watched => match never {},
+            is_over = undo_one(node, leases, &pending, &holdouts, limits, clock) => is_over,
         };
         if is_over {
-            leases.drop_run(&duty.run);
+            leases.drop_run(&pending.run);
         }
     }
-    for duty in leases.duties() {
-        if let Some(alone) = duty.alone.filter(|alone| !alone.on_trial && node.companion().is_none()) {
+    for pending in leases.pending_undos() {
+        if let Some(alone) = pending
+            .alone
+            .filter(|alone| !alone.on_trial && node.companion().is_none())
+        {
             watch(node, leases, &alone, limits, clock).await;
         }
     }
@@ -125,30 +128,30 @@ async fn is_kept_for(time: Duration, leases: &Leases, run: &RunId, limits: &Undo
 async fn undo_one(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     holdouts: &Holdouts,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> bool {
-    let run = &duty.run;
-    tracing::warn!(%run, ?duty, "lost the client; waiting for somebody to take over");
-    if !planted::is(Planted::NoGrace) && !is_kept_for(duty.grace, leases, run, limits, clock).await {
+    let run = &pending.run;
+    tracing::warn!(%run, ?pending, "lost the client; waiting for somebody to take over");
+    if !planted::is(Planted::NoGrace) && !is_kept_for(pending.grace, leases, run, limits, clock).await {
         return true;
     }
     let keeper = Keeper {
         node,
-        duty,
+        pending,
         clock,
         limits,
         is_awaited: false,
     };
-    if duty.agreed {
+    if pending.agreed {
         // Only the run's journal tells whether all nodes have agreed. This one keeps its data and runs on them.
-        let started = start_again(node, leases, duty, Occasion::Alone(holdouts), limits, clock).await;
+        let started = start_again(node, leases, pending, Occasion::Alone(holdouts), limits, clock).await;
         keeper.keep_up(leases, started).await;
         return !leases.is_ours(run);
     }
-    let carried = carry_out(node, leases, duty, Occasion::Alone(holdouts), limits, clock).await;
+    let carried = carry_out(node, leases, pending, Occasion::Alone(holdouts), limits, clock).await;
     match keeper.keep_up(leases, carried).await {
         UndoOutcome::Out { left_down, started } => {
             match left_down {
@@ -195,37 +198,37 @@ pub(super) enum UndoOutcome {
 pub(super) async fn carry_out(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> UndoOutcome {
-    let has_to_settle = has_to_settle(node, duty);
-    let mut duty = duty.clone();
-    let run = &duty.run.clone();
-    if let Err(outcome) = return_data(node, leases, &mut duty, limits, clock).await {
+    let has_to_settle = has_to_settle(node, pending);
+    let mut pending = pending.clone();
+    let run = &pending.run.clone();
+    if let Err(outcome) = return_data(node, leases, &mut pending, limits, clock).await {
         return outcome;
     }
-    if has_to_settle && let Err(outcome) = settle(leases, &duty, occasion, limits, clock).await {
+    if has_to_settle && let Err(outcome) = settle(leases, &pending, occasion, limits, clock).await {
         return outcome;
     }
     // Nodes that the run has swapped already would take a controller that comes up earlier for one on restored data.
-    let is_watched = duty.start && duty.turn.with_controllers && node.role().is_controller();
+    let is_watched = pending.start && pending.turn.with_controllers && node.role().is_controller();
     if is_watched && !has_to_settle && !is_kept_for(limits.settle, leases, run, limits, clock).await {
         return UndoOutcome::BySomebodyElse;
     }
-    let started = start_again(node, leases, &duty, occasion, limits, clock).await;
+    let started = start_again(node, leases, &pending, occasion, limits, clock).await;
     if !matches!(started, UndoOutcome::Out { .. }) {
         return started;
     }
     // A recovery takes a new lease after a restore has ended its own. Only the journal knows what is to become of the replaced data.
-    let is_undecided = !duty.agreed && !planted::is(Planted::NotSwappedBackAlone);
+    let is_undecided = !pending.agreed && !planted::is(Planted::NotSwappedBackAlone);
     if is_undecided && !node.swapped(run).await.is_ok_and(|swapped| swapped.is_empty()) {
         return started;
     }
     // If new data are kept, the replaced ones stay until all nodes have been ready. One node alone does not remove
     // them.
-    let request = match duty.agreed {
+    let request = match pending.agreed {
         true => CleanRequest::RunKeepingUntilReady(run.clone()),
         false => CleanRequest::Run(run.clone()),
     };
@@ -246,32 +249,34 @@ pub(super) async fn carry_out(
 pub(super) async fn return_data(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &mut PendingUndo,
+    pending: &mut PendingUndo,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), UndoOutcome> {
-    if !duty.is_on_trial() || planted::is(Planted::NotSwappedBackAlone) {
+    if !pending.is_on_trial() || planted::is(Planted::NotSwappedBackAlone) {
         return Ok(());
     }
-    let run = &duty.run.clone();
+    let run = &pending.run.clone();
     if !leases.seize(run) {
         return Err(UndoOutcome::BySomebodyElse);
     }
     // This comes first: if the run reconnects in the middle of the undo, it must notice that it has lost the lease.
-    if let Err(error) = leases.note(run, duty.grace, |duty| (duty.fired, duty.taken_back) = (true, true)) {
+    if let Err(error) = leases.note(run, pending.grace, |pending| {
+        (pending.fired, pending.taken_back) = (true, true)
+    }) {
         // A full disk is no reason to leave the node as it is.
         tracing::warn!(%run, %error, "cannot record that the undo has begun");
     }
-    if let Err(why) = take_back(node, leases, duty, limits, clock).await {
+    if let Err(why) = take_back(node, leases, pending, limits, clock).await {
         // Keep the lease for `kbo recover`. Starting on the new data now could split the cluster in two.
         leases.yield_back(run);
         return Err(UndoOutcome::Failed(why));
     }
-    let left = duty.left.clone();
-    let noted = leases.note(run, duty.grace, |duty| {
-        duty.swapped.clear();
-        duty.turn.on_trial = false;
-        duty.left = left;
+    let left = pending.left.clone();
+    let noted = leases.note(run, pending.grace, |pending| {
+        pending.swapped.clear();
+        pending.turn.on_trial = false;
+        pending.left = left;
     });
     if let Err(error) = noted {
         // Whoever finds the old entry finds nothing left to swap back.
@@ -284,28 +289,28 @@ pub(super) async fn return_data(
 }
 
 /// Whether Kafka is to start on its old data while other nodes may still have the restored ones.
-fn has_to_settle(node: &dyn Host, duty: &PendingUndo) -> bool {
-    let is_swapped_back = duty.is_on_trial() || duty.taken_back;
-    is_swapped_back && duty.start && node.companion().is_none() && !planted::is(Planted::StartBesideRestored)
+fn has_to_settle(node: &dyn Host, pending: &PendingUndo) -> bool {
+    let is_swapped_back = pending.is_on_trial() || pending.taken_back;
+    is_swapped_back && pending.start && node.companion().is_none() && !planted::is(Planted::StartBesideRestored)
 }
 
 /// Whether the controllers have to swap back before that start.
-pub(super) fn awaits_controllers(node: &dyn Host, duty: &PendingUndo) -> bool {
-    duty.turn.with_controllers && has_to_settle(node, duty)
+pub(super) fn awaits_controllers(node: &dyn Host, pending: &PendingUndo) -> bool {
+    pending.turn.with_controllers && has_to_settle(node, pending)
 }
 
 /// Waits until the other nodes have had the time to swap back too, and no controller is known to run on restored data.
 #[expect(clippy::result_large_err, reason = "it is returned once in an undo")]
 async fn settle(
     leases: &Leases,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), UndoOutcome> {
-    let run = &duty.run;
+    let run = &pending.run;
     // Another agent may notice the loss a minute later. To wait much longer would keep the recovery of another centre out.
-    let until = clock.monotonic() + duty.grace.max(limits.settle * 3);
+    let until = clock.monotonic() + pending.grace.max(limits.settle * 3);
     let mut pause = limits.settle;
     while is_kept_for(pause, leases, run, limits, clock).await {
         let Occasion::Alone(holdouts) = occasion else {
@@ -329,43 +334,43 @@ async fn settle(
 async fn start_again(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     occasion: Occasion<'_>,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> UndoOutcome {
-    let run = &duty.run;
-    if duty.start && !is_kept_for(duty.turn.delay, leases, run, limits, clock).await {
+    let run = &pending.run;
+    if pending.start && !is_kept_for(pending.turn.delay, leases, run, limits, clock).await {
         return UndoOutcome::BySomebodyElse;
     }
     // This may take long, and somebody may take over in the meantime.
-    let lacks_quorum = duty.start && !controllers(node, leases, duty, limits, clock).await;
+    let lacks_quorum = pending.start && !controllers(node, leases, pending, limits, clock).await;
     if !leases.seize(run) {
         return UndoOutcome::BySomebodyElse;
     }
     let mut dead = leases.dead(&Claimant::default()).unwrap_or_default().into_iter();
-    if duty.start && dead.any(|(_, other)| other.run != *run && other.taken_back && other.has_data_to_return()) {
+    if pending.start && dead.any(|(_, other)| other.run != *run && other.taken_back && other.has_data_to_return()) {
         leases.yield_back(run);
         let why = "the node stays down, because it still has the data of an unfinished restore";
         return UndoOutcome::Failed(why.to_owned());
     }
     let (mut left_down, mut started) = (None, None);
-    if duty.start && !is_safe_to_start(node, duty, limits, clock).await {
+    if pending.start && !is_safe_to_start(node, pending, limits, clock).await {
         tracing::error!(%run, "the container stays down, because its start may wipe its data");
         leases.yield_back(run);
         return UndoOutcome::Withheld;
     }
     // The controllers may have failed to swap back. Without a client, a restart policy may still bring the broker up after them.
-    let is_told = matches!(occasion, Occasion::Claim) && awaits_controllers(node, duty);
+    let is_told = matches!(occasion, Occasion::Claim) && awaits_controllers(node, pending);
     if lacks_quorum && is_told && !node.state().await.is_ok_and(|state| state.is_up()) {
         leases.yield_back(run);
         let why = "too few controllers answer, so the broker stays down; mend them, then run `kbo recover` again";
         return UndoOutcome::Failed(why.to_owned());
     }
-    if duty.start {
+    if pending.start {
         let tried = AtomicBool::new(false);
         match persist(limits, clock, "start", || {
-            start_unless_stopped_by_another(node, duty, &tried)
+            start_unless_stopped_by_another(node, pending, &tried)
         })
         .await
         {
@@ -375,7 +380,7 @@ async fn start_again(
                     run: run.clone(),
                     container,
                     ready: false,
-                    on_trial: duty.agreed,
+                    on_trial: pending.agreed,
                 });
             }
             Ok(Started::Unknown) => {}
@@ -385,11 +390,11 @@ async fn start_again(
             }
         }
     }
-    if duty.agreed {
+    if pending.agreed {
         if let Some(alone) = started.clone() {
-            let noted = leases.note(run, duty.grace, |duty| {
-                duty.left = Some(alone.container.clone());
-                duty.alone = Some(alone);
+            let noted = leases.note(run, pending.grace, |pending| {
+                pending.left = Some(alone.container.clone());
+                pending.alone = Some(alone);
             });
             let _ = noted
                 .inspect_err(|error| tracing::warn!(%run, %error, "cannot record the container that was started here"));
@@ -400,15 +405,15 @@ async fn start_again(
 }
 
 /// Takes the precaution that the run has asked for, as far as a node can.
-async fn is_safe_to_start(node: &dyn Host, duty: &PendingUndo, limits: &UndoLimits, clock: &dyn Clock) -> bool {
-    let Some(precaution) = duty.turn.precaution.filter(|_| !duty.agreed) else {
+async fn is_safe_to_start(node: &dyn Host, pending: &PendingUndo, limits: &UndoLimits, clock: &dyn Clock) -> bool {
+    let Some(precaution) = pending.turn.precaution.filter(|_| !pending.agreed) else {
         return true;
     };
     if planted::is(Planted::StartUnguarded) {
         return true;
     }
     let request = SnapshotRequest {
-        run: duty.run.clone(),
+        run: pending.run.clone(),
         datasets: vec![Dataset::Data],
     };
     let is_safe = persist(limits, clock, "take a snapshot", || async {
@@ -441,12 +446,12 @@ enum Started {
 /// once a start was attempted: a container that is down after that has failed to start.
 async fn start_unless_stopped_by_another(
     node: &dyn Host,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     tried: &AtomicBool,
 ) -> Result<Started, NodeError> {
     let now = node.look().await?;
     let was_tried = tried.load(Ordering::Relaxed);
-    if let Some(left) = &duty.left
+    if let Some(left) = &pending.left
         && !was_tried
         && !node.runner().stops_only_by_kbo()
         && !planted::is(Planted::LeaseStartsAnything)
@@ -472,7 +477,7 @@ async fn start_unless_stopped_by_another(
 async fn take_back(
     node: &dyn Host,
     leases: &mut Leases,
-    duty: &mut PendingUndo,
+    pending: &mut PendingUndo,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> Result<(), String> {
@@ -480,25 +485,27 @@ async fn take_back(
     let before = look().await?;
     let has_stopped = AtomicBool::new(before.state.is_up());
     if before.state.is_up() {
-        duty.left = Some(before);
+        pending.left = Some(before);
         // Whoever takes over after the death of this agent must know whose stop it was.
-        if let Err(error) = leases.note(&duty.run, duty.grace, |noted| noted.left.clone_from(&duty.left)) {
-            tracing::warn!(run = %duty.run, %error, "cannot record that the container is being stopped");
+        if let Err(error) = leases.note(&pending.run, pending.grace, |noted| {
+            noted.left.clone_from(&pending.left)
+        }) {
+            tracing::warn!(run = %pending.run, %error, "cannot record that the container is being stopped");
         }
     }
-    persist(limits, clock, "swap back", || swap_back(node, duty, &has_stopped)).await?;
+    persist(limits, clock, "swap back", || swap_back(node, pending, &has_stopped)).await?;
     if has_stopped.into_inner()
         && let Ok(now) = look().await
     {
-        duty.left = Some(now);
+        pending.left = Some(now);
     }
     Ok(())
 }
 
 /// `has_stopped` stays set if a later step fails and this is repeated.
-async fn swap_back(node: &dyn Host, duty: &PendingUndo, has_stopped: &AtomicBool) -> Result<(), NodeError> {
+async fn swap_back(node: &dyn Host, pending: &PendingUndo, has_stopped: &AtomicBool) -> Result<(), NodeError> {
     let request = StopRequest {
-        run: duty.run.clone(),
+        run: pending.run.clone(),
         timeout: DISCARDED,
         lease: None,
         may_lack_quorum: true,
@@ -506,12 +513,12 @@ async fn swap_back(node: &dyn Host, duty: &PendingUndo, has_stopped: &AtomicBool
     if node.stop(&request).await? == StopOutcome::Stopped {
         has_stopped.store(true, Ordering::Relaxed);
     }
-    if duty.swapped.is_empty() {
+    if pending.swapped.is_empty() {
         return Ok(());
     }
     node.swap_back(&SwapRequest {
-        run: duty.run.clone(),
-        datasets: duty.swapped.clone(),
+        run: pending.run.clone(),
+        datasets: pending.swapped.clone(),
         previous_of: None,
         streams: vec![],
     })
@@ -550,26 +557,26 @@ where
 async fn controllers(
     node: &dyn Host,
     leases: &Leases,
-    duty: &PendingUndo,
+    pending: &PendingUndo,
     limits: &UndoLimits,
     clock: &dyn Clock,
 ) -> bool {
     let until = clock.monotonic() + limits.controllers;
     let mut waited = false;
     loop {
-        if !leases.is_ours(&duty.run) {
+        if !leases.is_ours(&pending.run) {
             return false;
         }
-        let up = node.reachable(&duty.wait_for).await.len();
-        if up * 2 > duty.wait_for.len() || duty.wait_for.is_empty() {
+        let up = node.reachable(&pending.wait_for).await.len();
+        if up * 2 > pending.wait_for.len() || pending.wait_for.is_empty() {
             return true;
         }
         if clock.monotonic() > until {
-            tracing::error!(controllers = ?duty.wait_for, up, "controllers do not come up");
+            tracing::error!(controllers = ?pending.wait_for, up, "controllers do not come up");
             return false;
         }
         if !waited {
-            tracing::warn!(controllers = ?duty.wait_for, up, "waiting for controllers");
+            tracing::warn!(controllers = ?pending.wait_for, up, "waiting for controllers");
             waited = true;
         }
         clock.sleep(limits.poll).await;

@@ -91,7 +91,8 @@ impl Config {
         }
         if *access == Access::Local {
             apart(&self.storage.cold, "the store")?;
-            (self.storage.repositories()).try_for_each(|repository| apart(&repository.path, "a repository"))?;
+            (self.storage.repositories.iter().map(|one| &one.settings))
+                .try_for_each(|repository| apart(&repository.path, "a repository"))?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ impl Config {
     /// Files that runs read: keys, passwords and certificates. Some may not exist, such as a file of known hosts.
     pub fn files(&self) -> Vec<PathBuf> {
         let mut files = self.ssh_config_files.clone();
-        for repository in self.storage.repositories() {
+        for repository in self.storage.repositories.iter().map(|one| &one.settings) {
             if let Password::File(file) = &repository.password {
                 files.push(file.clone());
             }

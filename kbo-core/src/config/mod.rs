@@ -18,6 +18,7 @@ pub(crate) mod sasl;
 pub mod second;
 mod ssh;
 pub mod ssh_config;
+mod storage;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -28,13 +29,12 @@ pub use kafka::{Kafka, Login};
 pub use kubernetes::{Namespace, PodAccess, RawKubernetes};
 pub use sasl::{Mechanism, UnknownMechanism};
 pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};
+pub use storage::{NamedRepository, RepositoryName, Storage};
 pub use validate::clear_tcp;
 
 use crate::backups::retention::Policies;
 use crate::config::certs::Certs;
 use crate::config::hooks::Hooks;
-use crate::config::repository::Repository;
-use crate::config::second::Second;
 use crate::container::Definition;
 use crate::ids::{ClusterId, ClusterName, NodeName};
 use crate::inventory::{Cluster, InvalidCluster};
@@ -88,27 +88,6 @@ pub struct Drill {
     pub on: String,
     /// `drill.sample`
     pub sample: bool,
-}
-
-/// Location of the backups.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Storage {
-    /// `storage.cold`: root directory of the store.
-    pub cold: PathBuf,
-    /// `storage.repository`: if set, new backups go there instead.
-    pub repository: Option<Repository>,
-    /// `second`: where `kbo copy` copies the backups of the repository.
-    pub second: Option<Second>,
-    /// Whether the two repositories are exchanged: [`Config::on_second`].
-    pub is_on_second: bool,
-}
-
-impl Storage {
-    /// The repositories, the one for new backups first.
-    pub fn repositories(&self) -> impl Iterator<Item = &Repository> {
-        let second = self.second.iter().map(|second| &second.repository);
-        self.repository.iter().chain(second)
-    }
 }
 
 /// How kbo reaches a node.

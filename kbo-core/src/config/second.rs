@@ -8,8 +8,7 @@ use super::raw::{Raw, RawS3, RawStorage};
 use super::repository::{Password, Repository, repository};
 use super::retention::{RawRetention, policies};
 use super::validate::{missing, value};
-use super::{Config, ConfigError};
-use crate::backups::retention::Policies;
+use super::{ConfigError, NamedRepository, RepositoryName};
 
 /// `[second]`
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -34,36 +33,12 @@ pub struct RawSecond {
     pub retention: Option<RawRetention>,
 }
 
-/// The second repository.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Second {
-    /// Where it is, and what opens it.
-    pub repository: Repository,
-    /// How long it keeps backups.
-    pub retention: Policies,
-}
-
-impl Config {
-    /// The same configuration with the two repositories exchanged, and without the backups of the store: whatever works on backups
-    /// then works on the second repository. `None` if there is none.
-    #[must_use]
-    pub fn on_second(mut self) -> Option<Self> {
-        let (first, second) = (self.storage.repository.as_mut()?, self.storage.second.as_mut()?);
-        std::mem::swap(first, &mut second.repository);
-        std::mem::swap(&mut self.retention, &mut second.retention);
-        self.settings.append_only = first.append_only;
-        self.storage.is_on_second = !self.storage.is_on_second;
-        Some(self)
-    }
-}
-
-/// The repository in `[second]`, if there is one. `first` and `retention` are those of `[storage]`.
+/// The repository in `[second]`, if there is one. `first` is that of `[storage]`.
 pub(super) fn second(
     raw: &Raw,
     first: Option<&Repository>,
-    retention: Policies,
     home: Option<&Path>,
-) -> Result<Option<Second>, ConfigError> {
+) -> Result<Option<NamedRepository>, ConfigError> {
     let cold = raw.storage.cold.clone();
     let Some(raw) = raw.second.clone() else { return Ok(None) };
     let as_first = Raw {
@@ -89,9 +64,10 @@ pub(super) fn second(
         &repository,
     )?;
     let own = raw.retention.map(|raw| policies(&raw, None).map_err(of_second));
-    Ok(Some(Second {
-        repository,
-        retention: own.transpose()?.unwrap_or(retention),
+    Ok(Some(NamedRepository {
+        name: RepositoryName::Second,
+        settings: repository,
+        retention: own.transpose()?,
     }))
 }
 
@@ -127,7 +103,7 @@ fn of_second(mut error: ConfigError) -> ConfigError {
 mod tests {
     use super::*;
 
-    fn of(change: impl FnOnce(&mut RawSecond)) -> Result<Second, String> {
+    fn of(change: impl FnOnce(&mut RawSecond)) -> Result<NamedRepository, String> {
         let mut given = RawSecond {
             repository: Some("s3://other/kafka".into()),
             password_file: Some("/etc/kbo/second.password".into()),
@@ -137,19 +113,17 @@ mod tests {
         let mut raw = Raw::default();
         (raw.second, raw.s3.region) = (Some(given), Some("of-the-first".to_owned()));
         let first = Repository::in_folder("/backup", Password::File("/etc/kbo/password".into()));
-        let mut retention = Policies::default();
-        retention.data.days = 7;
-        let found = second(&raw, Some(&first), retention, None);
+        let found = second(&raw, Some(&first), None);
         found.map(Option::unwrap).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn it_takes_the_retention_of_the_first_repository_and_nothing_else() {
+    fn it_takes_no_setting_from_the_first_repository() {
         let found = of(|_| ()).unwrap();
-        assert_eq!(found.retention.data.days, 7);
-        assert_eq!(found.repository.bucket.unwrap().region, None);
+        assert_eq!(found.retention, None);
+        assert_eq!(found.settings.bucket.unwrap().region, None);
         let own = of(|raw| raw.retention.get_or_insert_default().days = Some(365));
-        assert_eq!(own.unwrap().retention.data.days, 365);
+        assert_eq!(own.unwrap().retention.unwrap().data.days, 365);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::container::{Paths, RawContainer, RawNodeContainer, definition};
 use super::raw::{ConfigDirs, OneOrMany, Raw, RawNode, TransportKind};
 use super::ssh_config::SshConfig;
+use super::storage::repositories;
 use super::{Access, Config, ConfigError, Storage, WantedSsh};
 use crate::container::Definition;
 use crate::ids::{ClusterId, ClusterName, InvalidId, NodeName};
@@ -72,7 +73,6 @@ impl Config {
         }
         let names: Vec<NodeName> = nodes.iter().map(|node| node.name.clone()).collect();
         let certs = super::certs::certs(raw, &names, home)?;
-        let repository = super::repository::repository(raw, home)?;
         let config = Self {
             cluster_name: id::<ClusterName>("cluster.name", name)?,
             cluster_id: raw
@@ -86,10 +86,8 @@ impl Config {
             access,
             ssh_config_files: ssh_config.files().to_vec(),
             storage: Storage {
-                cold: expand(cold, home),
-                second: super::second::second(raw, repository.as_ref(), retention, home)?,
-                repository,
-                is_on_second: false,
+                repositories: repositories(raw, home)?,
+                ..Storage::in_folder(expand(cold, home))
             },
             containers,
             environment_files,

@@ -27,6 +27,8 @@ use serde_json::Value;
 pub use service::{ServiceRecord, unit_words};
 pub use volumes::anonymous_volume;
 
+use crate::flaw::Invalid;
+
 /// A container as defined in kbo.toml, with all defaults applied.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Definition {
@@ -100,14 +102,14 @@ impl Port {
     ///
     /// # Errors
     /// Fails with a description of the error.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, Invalid> {
         let (rest, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         if !["tcp", "udp", "sctp"].contains(&protocol) {
-            return Err(format!("{protocol:?} is not a port protocol"));
+            return Err(format!("{protocol:?} is not a port protocol").into());
         }
         let number = |part: &str| match part.parse::<u16>() {
             Ok(port) if port > 0 => Ok(port),
-            _ => Err(format!("{part:?} is not a port")),
+            _ => Err(Invalid(format!("{part:?} is not a port"))),
         };
         let (outer, container) = match rest.rsplit_once(':') {
             None => (rest, number(rest)?),
@@ -118,7 +120,7 @@ impl Port {
             Some((address, host)) => {
                 let address = address.trim_start_matches('[').trim_end_matches(']');
                 if address.parse::<std::net::IpAddr>().is_err() {
-                    return Err(format!("{address:?} is not an address"));
+                    return Err(format!("{address:?} is not an address").into());
                 }
                 (Some(address.to_owned()), number(host)?)
             }
@@ -157,28 +159,26 @@ impl Volume {
     ///
     /// # Errors
     /// Fails with a description of the error.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, Invalid> {
         let mut parts = text.split(':');
         let (Some(source), Some(target), mode, None) = (parts.next(), parts.next(), parts.next(), parts.next()) else {
-            return Err("not SOURCE:TARGET or SOURCE:TARGET:ro".to_owned());
+            return Err("not SOURCE:TARGET or SOURCE:TARGET:ro".into());
         };
         let read_only = match mode {
             None | Some("rw") => false,
             Some("ro") => true,
-            Some(mode) => return Err(format!("{mode:?} is neither ro nor rw")),
+            Some(mode) => return Err(format!("{mode:?} is neither ro nor rw").into()),
         };
         let dots = |path: &str| path.split('/').any(|part| part == "..");
         if !target.starts_with('/') || dots(target) || target.trim_end_matches('/').is_empty() {
-            return Err(format!("{target:?} is not an absolute path below /"));
+            return Err(format!("{target:?} is not an absolute path below /").into());
         }
         let source = if source.starts_with('/') && !dots(source) {
             Source::Path(source.trim_end_matches('/').to_owned())
         } else if !source.is_empty() && !source.contains('/') && !source.starts_with('.') {
             Source::Volume(source.to_owned())
         } else {
-            return Err(format!(
-                "{source:?} is neither an absolute path nor the name of a volume"
-            ));
+            return Err(format!("{source:?} is neither an absolute path nor the name of a volume").into());
         };
         Ok(Self {
             source,

@@ -118,7 +118,7 @@ impl<'a> Member<'a> {
         match (self, dataset) {
             (Self::Node(node), _) => node.dirs(dataset),
             (Self::Companion(companion), Dataset::Data) => companion.data.clone(),
-            (Self::Companion(_), Dataset::Config) => vec![],
+            (Self::Companion(_), Dataset::Config | Dataset::StreamsState) => vec![],
         }
     }
 

@@ -406,7 +406,7 @@ impl Orchestrator {
             match answer {
                 Ok(KafkaAnswer::Partitions(all)) => partitions = partitions.or(Some(all)),
                 Ok(KafkaAnswer::NotYet(why)) => {
-                    unasked.insert(name, NodeError::new(NodeErrorKind::Unreachable, why));
+                    unasked.insert(name, NodeError::new(NodeErrorKind::Unreachable, why.to_string()));
                 }
                 Ok(_) => {}
                 Err(error) if matches!(error.kind, NodeErrorKind::Unreachable | NodeErrorKind::Interrupted) => {}

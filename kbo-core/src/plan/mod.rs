@@ -311,13 +311,14 @@ impl Plan {
         self.has(&Step::stop(node))
     }
 
-    /// The datasets that the plan replaces on a node.
+    /// The datasets that the plan replaces on a node. The Streams state is only set aside.
     pub(crate) fn swapped_datasets(&self, name: &NodeName) -> Vec<Dataset> {
         let of_node = |step: &Step| match step {
             Step::Swap { node, datasets, .. } if node == name => Some(datasets.clone()),
             _ => None,
         };
-        self.steps().filter_map(of_node).flatten().collect()
+        let swapped = self.steps().filter_map(of_node).flatten();
+        swapped.filter(|dataset| *dataset != Dataset::StreamsState).collect()
     }
 
     /// Whether the plan replaces anything on a node or companion, be it only Streams state.

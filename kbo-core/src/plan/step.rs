@@ -40,13 +40,19 @@ pub enum Step {
     /// Replace the live directories with the staged ones, and set aside what [`Plan::streams`](super::Plan::streams) has for the node.
     Swap {
         node: NodeName,
+        /// [`Dataset::StreamsState`] is named only if nothing else is swapped.
+        #[serde(with = "stored")]
         datasets: Vec<Dataset>,
         /// If set, use the data that this earlier run replaced instead of staged ones.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous_of: Option<RunId>,
     },
     /// Put back the directories that a swap has replaced.
-    SwapBack { node: NodeName, datasets: Vec<Dataset> },
+    SwapBack {
+        node: NodeName,
+        #[serde(with = "stored")]
+        datasets: Vec<Dataset>,
+    },
     /// Remove the run's work folder with its snapshot, staged data and replaced data.
     Clean {
         node: NodeName,
@@ -154,24 +160,18 @@ impl fmt::Display for Step {
             Step::Archive { node, dataset } => write!(f, "archive {dataset} of {node}"),
             Step::Commit => f.write_str("commit the manifest"),
             Step::Stage { node, dataset } => write!(f, "stage {dataset} of {node}"),
-            Step::Swap { node, datasets, .. } if datasets.is_empty() => write!(f, "swap the Streams state of {node}"),
-            Step::SwapBack { node, datasets } if datasets.is_empty() => {
-                write!(f, "swap back the Streams state of {node}")
-            }
-            Step::Swap {
-                node,
-                datasets,
-                previous_of: None,
-            } => write!(f, "swap {} of {node}", list(datasets)),
             Step::Swap {
                 node,
                 datasets,
                 previous_of: Some(run),
-            } => write!(
-                f,
-                "return {} of {node} to the data that run {run} replaced",
-                list(datasets)
-            ),
+            } if *datasets != [Dataset::StreamsState] => {
+                write!(
+                    f,
+                    "return {} of {node} to the data that run {run} replaced",
+                    list(datasets)
+                )
+            }
+            Step::Swap { node, datasets, .. } => write!(f, "swap {} of {node}", list(datasets)),
             Step::SwapBack { node, datasets } => write!(f, "swap back {} of {node}", list(datasets)),
             Step::Clean {
                 node,
@@ -203,5 +203,25 @@ impl fmt::Display for Step {
             Step::SetAside { node } => write!(f, "set aside the topics to delete on {node}"),
             Step::Topics { task } => task.fmt(f),
         }
+    }
+}
+
+/// In journals and in `--json`, a swap of the Streams state alone has no datasets.
+mod stored {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use crate::inventory::Dataset;
+
+    pub(super) fn serialize<S: Serializer>(datasets: &[Dataset], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(datasets.iter().filter(|dataset| **dataset != Dataset::StreamsState))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Dataset>, D::Error> {
+        let datasets = Vec::deserialize(deserializer)?;
+        Ok(if datasets.is_empty() {
+            vec![Dataset::StreamsState]
+        } else {
+            datasets
+        })
     }
 }

@@ -190,8 +190,19 @@ fn partitions_name_their_archive_only_if_it_is_of_another_node() {
 }
 
 #[test]
-fn a_swap_back_of_no_dataset_is_one_of_the_streams_state() {
-    let node = name("app");
-    let step = Step::SwapBack { node, datasets: vec![] };
-    assert_eq!(step.to_string(), "swap back the Streams state of app");
+fn a_swap_of_no_dataset_in_a_journal_is_one_of_the_streams_state() {
+    for (line, shown) in [
+        (
+            r#"{"do":"swap","node":"app","datasets":[]}"#,
+            "swap the Streams state of app",
+        ),
+        (
+            r#"{"do":"swap_back","node":"app","datasets":[]}"#,
+            "swap back the Streams state of app",
+        ),
+    ] {
+        let step: Step = serde_json::from_str(line).unwrap();
+        assert_eq!(step.to_string(), shown);
+        assert_eq!(serde_json::to_string(&step).unwrap(), line);
+    }
 }

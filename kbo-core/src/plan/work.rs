@@ -189,7 +189,11 @@ impl<'a> Work<'a> {
         let swapped = swapped.filter(|(node, datasets)| !datasets.is_empty() || self.streams.contains_key(node));
         let swap = |(node, datasets): (NodeName, &Vec<Dataset>)| Step::Swap {
             node,
-            datasets: datasets.clone(),
+            datasets: if datasets.is_empty() {
+                vec![Dataset::StreamsState]
+            } else {
+                datasets.clone()
+            },
             previous_of: self.previous_of.clone(),
         };
         swapped.map(swap).collect()

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::config::sasl::Mechanism;
+use crate::ports::node::NodeError;
 use crate::secret::Secret;
 
 /// The listeners of a broker, as a client on another machine would use them.
@@ -14,7 +15,7 @@ pub struct ClientEndpoints {
     /// The id in the broker's log dirs. From another machine, an address such as `localhost:9092` may lead to another cluster.
     pub cluster_id: Option<String>,
     /// Each listener, the best first, or why it cannot be used.
-    pub listeners: Vec<Result<ClientEndpoint, String>>,
+    pub listeners: Vec<Result<ClientEndpoint, NodeError>>,
 }
 
 /// A listener with its credentials.
@@ -25,7 +26,18 @@ pub struct ClientEndpoint {
     /// Set if it uses TLS.
     pub tls: Option<Trust>,
     /// Set if it uses SASL.
-    pub sasl: Option<User>,
+    pub sasl: Option<Sasl>,
+}
+
+impl ClientEndpoint {
+    /// A listener without TLS and passwords.
+    pub fn open(address: String) -> Self {
+        Self {
+            address,
+            tls: None,
+            sasl: None,
+        }
+    }
 }
 
 /// Settings for TLS.
@@ -49,16 +61,42 @@ pub struct KeyPair {
     pub key: Secret,
 }
 
-/// Credentials for SASL.
+/// Credentials for listeners with SASL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct User {
-    /// Mechanisms that may be used on this listener, the best first.
+pub struct Sasl {
+    /// Mechanisms that these credentials are valid for, the best first.
     pub mechanisms: Vec<Mechanism>,
     /// The name with which to log in.
-    pub name: String,
+    pub username: String,
     /// Password of the user.
     #[serde(serialize_with = "exposed")]
     pub password: Secret,
+    /// Whether PLAIN may be used without TLS, which exposes the password on the network.
+    pub plain_in_clear: bool,
+}
+
+impl Sasl {
+    /// Creates credentials for `mechanism`; `None` for any mechanism that the listener offers. If PLAIN is requested
+    /// explicitly, it is also used without TLS.
+    pub fn new(mechanism: Option<Mechanism>, username: String, password: Secret) -> Self {
+        let mechanisms = match mechanism {
+            Some(one) => vec![one],
+            None => vec![Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain],
+        };
+        Self {
+            plain_in_clear: mechanism == Some(Mechanism::Plain),
+            mechanisms,
+            username,
+            password,
+        }
+    }
+
+    /// The mechanisms that may be used on a listener.
+    pub fn suitable(&self, is_encrypted: bool) -> Vec<Mechanism> {
+        let plain = is_encrypted || self.plain_in_clear;
+        let suits = |mechanism: &&Mechanism| **mechanism != Mechanism::Plain || plain;
+        self.mechanisms.iter().filter(suits).copied().collect()
+    }
 }
 
 fn exposed<S: Serializer>(secret: &Secret, serializer: S) -> Result<S::Ok, S::Error> {

@@ -69,7 +69,7 @@ pub const RECENT: Duration = Duration::from_secs(60);
 #[serde(rename_all = "snake_case")]
 pub enum KafkaAnswer {
     /// No complete answer yet, for this reason. Try again later.
-    NotYet(String),
+    NotYet(Delay),
     /// The broker is still loading its partitions, as it does at every start. After an unclean stop this takes long. Try again later.
     Loading {
         /// How many it has loaded.
@@ -77,7 +77,7 @@ pub enum KafkaAnswer {
         /// How many it has.
         of: u64,
         /// Why it does not answer.
-        why: String,
+        why: Delay,
     },
     /// The broker serves requests.
     Alive,
@@ -153,4 +153,48 @@ pub struct QuorumSetup {
     pub is_static: bool,
     /// Address (`host:port`) of the node's own controller listener, as other nodes reach it.
     pub controller: Option<String>,
+}
+
+/// Why a Kafka does not answer yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delay {
+    /// What is known of the Kafka itself.
+    pub reason: Option<String>,
+    /// The addresses that were tried, each with what happened there.
+    pub attempts: Option<String>,
+}
+
+impl Delay {
+    /// Nothing is known but this.
+    pub fn of_attempts(attempts: String) -> Self {
+        Self {
+            reason: None,
+            attempts: Some(attempts),
+        }
+    }
+
+    /// With a reason before the one that it has.
+    #[must_use]
+    pub fn because(self, reason: String) -> Self {
+        let reason = Some(match self.reason {
+            Some(known) => format!("{reason} ({known})"),
+            None => reason,
+        });
+        Self { reason, ..self }
+    }
+}
+
+impl<T: Into<String>> From<T> for Delay {
+    fn from(reason: T) -> Self {
+        Self::default().because(reason.into())
+    }
+}
+
+impl std::fmt::Display for Delay {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (&self.reason, &self.attempts) {
+            (Some(reason), Some(attempts)) => write!(f, "{reason} ({attempts})"),
+            (reason, attempts) => f.write_str(reason.as_deref().or(attempts.as_deref()).unwrap_or_default()),
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use crate::ids::NodeName;
 use crate::inventory::Dataset;
 use crate::plan::{Plan, Step};
+use crate::ports::node::Delay;
 use crate::run::machine::Phase;
 use crate::text::counted;
 
@@ -116,7 +117,7 @@ pub enum Waiting {
     Broker {
         node: NodeName,
         /// Why it is not ready yet.
-        why: String,
+        why: Delay,
     },
     /// Partitions without their leader or their ISR.
     Partitions {
@@ -147,19 +148,16 @@ pub enum Waiting {
     Companion { node: NodeName, why: String },
 }
 
-/// Begins the addresses in a node's reason why its Kafka does not answer. `KafkaAnswer` and [`Waiting`] have one text for both.
-pub const LISTENER_DETAILS: &str = "Kafka's listener ";
-
 impl Waiting {
     /// What is awaited, without the addresses that were tried.
     pub fn briefly(&self) -> String {
-        if matches!(self, Waiting::Quorum { .. }) {
-            return "the controllers to be operational".to_owned();
-        }
-        let text = self.to_string();
-        match text.split_once(LISTENER_DETAILS) {
-            Some((before, _)) => before.trim_end_matches([' ', ':', '(']).to_owned(),
-            None => text,
+        match self {
+            Waiting::Quorum { .. } => "the controllers to be operational".to_owned(),
+            Waiting::Broker { node, why } => match &why.reason {
+                Some(reason) => format!("{node} to be ready: {reason}"),
+                None => format!("{node} to be ready"),
+            },
+            _ => self.to_string(),
         }
     }
 }
@@ -172,7 +170,8 @@ impl fmt::Display for Waiting {
             }
             Waiting::Start { node, why } => write!(f, "{node} to start: {why}"),
             Waiting::Quorum { why } => write!(f, "the controllers to be operational: {why}"),
-            Waiting::Broker { node, why } | Waiting::Companion { node, why } => write!(f, "{node} to be ready: {why}"),
+            Waiting::Broker { node, why } => write!(f, "{node} to be ready: {why}"),
+            Waiting::Companion { node, why } => write!(f, "{node} to be ready: {why}"),
             Waiting::Partitions { short, leaderless } => {
                 let short = counted(*short, "partition");
                 write!(f, "{short} to be in sync again, {leaderless} without a leader")
@@ -202,8 +201,11 @@ impl Monitor for Silent {
 
 #[test]
 fn a_waiting_line_has_no_addresses() {
-    let why = "it has loaded 3 partitions (Kafka's listener IN at a:1: connection refused; b:1: connection refused)";
-    let (node, why) = ("b1".parse().unwrap(), why.to_owned());
+    let why = Delay::of_attempts("Kafka's listener IN at a:1: connection refused".to_owned());
+    let (node, why) = (
+        "b1".parse().unwrap(),
+        why.because("it has loaded 3 partitions".to_owned()),
+    );
     assert_eq!(
         Waiting::Broker { node, why }.briefly(),
         "b1 to be ready: it has loaded 3 partitions"

@@ -20,7 +20,7 @@ pub use crate::ports::facts::{
 pub use crate::ports::fence::{Fence, FenceReport, FenceRequest, Thawed};
 pub use crate::ports::files::{FilesReport, FilesRequest, NewFile, NodeFiles, PlacedFile, RollbackOrigin};
 pub use crate::ports::kafka::{
-    BrokerState, KafkaAnswer, KafkaQuestion, NodeKafka, PartitionState, QuorumSetup, QuorumState,
+    BrokerState, Delay, KafkaAnswer, KafkaQuestion, NodeKafka, PartitionState, QuorumSetup, QuorumState,
 };
 pub use crate::ports::lease::NodeLease;
 pub use crate::ports::listener::{ListenerFacts, Shown};
@@ -105,8 +105,10 @@ pub enum Cause {
 pub enum NodeErrorKind {
     /// The node could not be reached, or the connection broke.
     Unreachable,
-    /// The node was reached, but the host key or the login was rejected.
+    /// The node was reached, but the host key or the login was rejected, or the login lacks a permission.
     Refused,
+    /// The request cannot be met as it is: a name or a port is taken, or a setting is not possible.
+    Declined,
     /// The agent could not be installed or started, or uses another protocol version.
     Agent,
     /// The container engine reported an error.

@@ -121,8 +121,8 @@ impl Expected {
                 brokers.replicas.entry(key).or_default().push(replica);
             }
         }
-        let (picture, mut expected) = (ClusterContents::of(holdings.to_vec()), Self::default());
-        for (name, topic) in &picture.topics {
+        let (contents, mut expected) = (ClusterContents::of(holdings.to_vec()), Self::default());
+        for (name, topic) in &contents.topics {
             let policy = topic
                 .config
                 .get("cleanup.policy")
@@ -139,7 +139,7 @@ impl Expected {
             }
         }
         let exists = |name: &PartitionName| {
-            picture
+            contents
                 .topics
                 .get(&name.topic)
                 .is_some_and(|topic| topic.partitions.contains_key(&name.number))

@@ -120,9 +120,9 @@ impl Expectation {
             }
         }
         let has_metadata = nodes.iter().any(|(_, holdings)| holdings.metadata.is_some());
-        let picture = ClusterContents::of(nodes);
+        let contents = ClusterContents::of(nodes);
         let mut topics = BTreeMap::new();
-        for (name, topic) in picture.topics.iter().filter(|(name, _)| !is_internal(name)) {
+        for (name, topic) in contents.topics.iter().filter(|(name, _)| !is_internal(name)) {
             let mut expected = ExpectedTopic::of(topic, taken);
             for (number, partition) in &topic.partitions {
                 let Some(held) = &partition.held else { continue };
@@ -141,15 +141,15 @@ impl Expectation {
             }
             topics.insert(name.clone(), expected);
         }
-        let mut groups = picture.groups.clone();
+        let mut groups = contents.groups.clone();
         for offsets in groups.values_mut() {
-            offsets.retain(|offset| !is_internal(&offset.topic) && picture.end(offset).is_some());
+            offsets.retain(|offset| !is_internal(&offset.topic) && contents.end(offset).is_some());
         }
         groups.retain(|_, offsets| !offsets.is_empty());
         Self {
             taken,
             topics,
-            replicated: replicated(&picture, &groups, &commits),
+            replicated: replicated(&contents, &groups, &commits),
             groups,
             doubt: (!has_metadata).then(|| "the metadata log of the restored data cannot be read".to_owned()),
             ..Self::default()
@@ -157,10 +157,10 @@ impl Expectation {
     }
 
     /// Takes out what [cuts](crate::topics::Cut) have taken out of this picture of the backup.
-    pub fn cut(&mut self, picture: &ClusterContents) {
+    pub fn cut(&mut self, contents: &ClusterContents) {
         for (name, expected) in &mut self.topics {
             let is_cut = |topic: &&Topic| topic.replicas().any(|replica| replica.cut.is_some());
-            let Some(topic) = picture.topics.get(name).filter(is_cut) else {
+            let Some(topic) = contents.topics.get(name).filter(is_cut) else {
                 continue;
             };
             // Retention counts from a segment's latest record, which is an earlier one now.
@@ -261,9 +261,9 @@ impl Expectation {
 type Groups = BTreeMap<String, Vec<Committed>>;
 
 /// The lowest offsets that a replica in sync has for each of the groups, where they differ. `commits` are by partition and node.
-fn replicated(picture: &ClusterContents, groups: &Groups, commits: &BTreeMap<(i32, Option<i32>), Groups>) -> Groups {
+fn replicated(contents: &ClusterContents, groups: &Groups, commits: &BTreeMap<(i32, Option<i32>), Groups>) -> Groups {
     let mut lowest = Groups::new();
-    for (number, partition) in picture.topics.get(COMMITS).iter().flat_map(|topic| &topic.partitions) {
+    for (number, partition) in contents.topics.get(COMMITS).iter().flat_map(|topic| &topic.partitions) {
         let names = partition.held.iter().flat_map(|held| held.replica.committed.keys());
         for (name, offsets) in names.filter_map(|name| groups.get_key_value(name)) {
             let least = |one: &Committed| {

@@ -4,11 +4,6 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::inventory::Dataset;
-
-/// What stands for a companion's Streams state in requests and leases. A companion has no configuration, and [`Dataset`] cannot grow.
-pub const STATE: Dataset = Dataset::Config;
-
 /// The directory of one application.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamsState {

@@ -94,7 +94,7 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.step, self.message)?;
+        f.write_str(&self.bare())?;
         match &self.hint {
             Some(hint) => write!(f, " ({hint})"),
             None => Ok(()),
@@ -105,6 +105,15 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 impl Report {
+    /// Adds a text to the end of the verdict.
+    #[doc(hidden)]
+    pub fn add_to_verdict(&mut self, text: &str) {
+        self.verdict += text;
+        if let Some(cited) = &mut self.cited {
+            cited.verdict += text;
+        }
+    }
+
     /// Corrects the bytes that a backup takes, which only a store knows that stores nothing twice.
     pub fn takes(&mut self, bytes: u64) {
         let told = |bytes| format!("{} stored of", human(bytes));
@@ -114,6 +123,12 @@ impl Report {
 }
 
 impl Failure {
+    /// Its text without the hint.
+    #[doc(hidden)]
+    pub fn bare(&self) -> String {
+        format!("{}: {}", self.step, self.message)
+    }
+
     pub(crate) fn new(step: &str, node: Option<&NodeName>, message: String, hint: Option<String>) -> Self {
         Self {
             step: step.to_owned(),
@@ -278,6 +293,19 @@ pub struct Report {
     /// What went wrong, in order; failures of the undo come last.
     pub failures: Vec<Failure>,
     /// One-line summary for the operator.
+    pub verdict: String,
+    /// The failure that the verdict names.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub cited: Option<Cited>,
+}
+
+/// A verdict without the hint of its failure, for those who show that on a line of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cited {
+    /// The index in [`Report::failures`].
+    pub failure: usize,
+    /// All else of [`Report::verdict`].
     pub verdict: String,
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn unconfigured(entries: &[Entry], cluster: &Cluster) -> Vec<NodeName
         history
             .swapped
             .iter()
-            .any(|(node, datasets)| node == name && !datasets.is_empty())
+            .any(|(node, datasets)| node == name && datasets.contains(&Dataset::Data))
     };
     let is_swapped = |name: &NodeName| !history.operational && has_data(name);
     let lacking = names.filter(|name| is_swapped(name) && !cluster.companion(name).is_some_and(Companion::has_data));

@@ -67,11 +67,11 @@ impl ClusterContents {
         let newest = nodes.iter().filter_map(|(_, holdings)| holdings.metadata.as_ref());
         let metadata = newest.max_by_key(|metadata| metadata.end).cloned();
         let is_known = metadata.is_some();
-        let mut picture = Self::described(metadata.unwrap_or_default());
+        let mut contents = Self::described(metadata.unwrap_or_default());
         let mut best: BTreeMap<(String, i32), (Rank, Held)> = BTreeMap::new();
         for (source, holdings) in nodes {
             for replica in holdings.replicas {
-                let Some(rank) = picture.rank(holdings.node, &replica, is_known) else {
+                let Some(rank) = contents.rank(holdings.node, &replica, is_known) else {
                     continue;
                 };
                 let place = (replica.topic.clone(), replica.partition);
@@ -87,13 +87,13 @@ impl ClusterContents {
         }
         for ((topic, partition), (_, held)) in best {
             for (group, committed) in &held.replica.committed {
-                picture.groups.insert(group.clone(), committed.clone());
+                contents.groups.insert(group.clone(), committed.clone());
             }
-            let topic = picture.topics.entry(topic).or_default();
+            let topic = contents.topics.entry(topic).or_default();
             topic.id = topic.id.take().or_else(|| held.replica.topic_id.clone());
             topic.partitions.entry(partition).or_default().held = Some(held);
         }
-        picture
+        contents
     }
 
     /// What the metadata describe, without replicas.

@@ -43,8 +43,8 @@ fn read(assigned: Assigned, ends: [i64; 3]) -> (String, bool) {
     let nodes = (1..)
         .zip(ends)
         .map(|(id, end)| node(id, Some(metadata(assigned.clone())), vec![replica(end)]));
-    let picture = ClusterContents::of(nodes.collect());
-    let held = picture.topics["orders"].partitions[&0].held.clone().unwrap();
+    let contents = ClusterContents::of(nodes.collect());
+    let held = contents.topics["orders"].partitions[&0].held.clone().unwrap();
     (held.source, held.is_in_sync)
 }
 
@@ -91,12 +91,12 @@ fn what_is_left_of_a_deleted_topic_is_not_in_the_picture() {
         Some(metadata(Assigned::default())),
         vec![of_before.clone(), unknown],
     )];
-    let picture = ClusterContents::of(nodes);
-    assert_eq!(picture.topics.len(), 1);
-    assert_eq!(picture.topics["orders"].partitions[&0].held, None);
+    let contents = ClusterContents::of(nodes);
+    assert_eq!(contents.topics.len(), 1);
+    assert_eq!(contents.topics["orders"].partitions[&0].held, None);
     // Without metadata, the replicas alone tell what there is.
-    let picture = ClusterContents::of(vec![node(1, None, vec![of_before])]);
-    assert!(picture.topics["orders"].partitions[&0].held.is_some());
+    let contents = ClusterContents::of(vec![node(1, None, vec![of_before])]);
+    assert!(contents.topics["orders"].partitions[&0].held.is_some());
 }
 
 #[test]

@@ -98,7 +98,7 @@ impl Bench {
         for dir in &mut self.broker().dirs {
             let (device, free) = match dir.dataset {
                 Dataset::Data => (8, 1 << 40),
-                Dataset::Config => (7, 1000),
+                Dataset::Config | Dataset::StreamsState => (7, 1000),
             };
             (dir.device, dir.free, dir.size) = (device, free, free);
         }

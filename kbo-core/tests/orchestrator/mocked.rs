@@ -94,7 +94,7 @@ async fn a_restart_of_everything_starts_no_node_that_it_did_not_stop() {
     b2.expect_end_lease().returning(|_| Ok(()));
     b2.expect_release().returning(|| Ok(()));
     b2.expect_kafka()
-        .returning(|_| Ok(KafkaAnswer::NotYet("it is down".to_owned())));
+        .returning(|_| Ok(KafkaAnswer::NotYet("it is down".into())));
     b2.expect_clean().returning(|_| {
         Ok(CleanReport {
             removed: vec![],

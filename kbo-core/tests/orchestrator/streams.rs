@@ -5,7 +5,7 @@ use std::time::Duration;
 use kbo_core::inventory::Dataset;
 use kbo_core::orchestrator::RestoreRequest;
 use kbo_core::ports::node::{ContainerState, NodeErrorKind};
-use kbo_core::restore::streams::{STATE, StreamsState};
+use kbo_core::restore::streams::StreamsState;
 use kbo_core::run::report::{Outcome, Report};
 use kbo_testing::{Effect, FakeCluster, Faults, Moment, Shape};
 
@@ -14,7 +14,9 @@ use crate::scene::{Alone, Job, Scene, restoring};
 const STACK: Shape = Shape::SINGLE.with_companions(&[1, 0]);
 
 fn is_aside(scene: &Scene, name: &str) -> bool {
-    scene.cluster.with(name, |node| node.live.contains_key(&STATE))
+    scene
+        .cluster
+        .with(name, |node| node.live.contains_key(&Dataset::StreamsState))
 }
 
 fn has_unlogged_store(cluster: &FakeCluster) {

@@ -9,45 +9,50 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{
-    ApiVersionsRequest, DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, RequestHeader,
-};
+use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::config::Mechanism;
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use zeroize::Zeroize;
 
-use super::messages::{self, ApiRequest, ApiVersions, Metadata, Quorum, Registered};
-use super::sasl::{self, Sasl};
+use super::messages::{ApiRequest, ApiVersions};
 use super::tls::{self, Tls};
 use super::wire::{Malformed, Reader};
+use super::{messages, sasl};
 
 /// Maximum size of a response in bytes. This is Kafka's own default limit, and sufficient for more than a million
 /// partitions.
 const MAX_FRAME: u32 = 100 * 1024 * 1024;
 
-/// Error codes that need special treatment.
-const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const UNSUPPORTED_VERSION: i16 = 35;
 
 /// Why there is no answer.
-#[derive(Debug)]
-pub(crate) enum ClientError {
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
     /// Nothing could be reached at this address.
+    #[error("{0}")]
     Unreached(String),
     /// Something is there, but not ready yet.
+    #[error("{0}")]
     NotYet(String),
     /// Waiting will not help.
-    Failed(NodeError),
+    #[error(transparent)]
+    Failed(#[from] NodeError),
 }
 
 impl ClientError {
-    /// The reason as text.
-    pub(crate) fn text(&self) -> &str {
-        match self {
-            Self::Unreached(text) | Self::NotYet(text) => text,
-            Self::Failed(error) => &error.message,
-        }
+    /// Whether waiting may help.
+    pub fn may_pass(&self) -> bool {
+        !matches!(self, Self::Failed(_))
+    }
+
+    /// Puts what it is about before its text.
+    #[must_use]
+    pub fn about(mut self, what: &str) -> Self {
+        let (Self::Unreached(text) | Self::NotYet(text) | Self::Failed(NodeError { message: text, .. })) = &mut self;
+        *text = format!("{what}: {text}");
+        self
     }
 
     /// Classifies an I/O error on an established connection.
@@ -72,6 +77,15 @@ impl ClientError {
                 "another service may be listening there, or the listener uses a different protocol than configured",
             ),
         )
+    }
+}
+
+impl From<ClientError> for NodeError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Failed(error) => error,
+            ClientError::Unreached(text) | ClientError::NotYet(text) => Self::new(NodeErrorKind::Unreachable, text),
+        }
     }
 }
 
@@ -114,58 +128,6 @@ impl Attempt<'_> {
         // nothing about them.
         let apis = connection.api_versions()?;
         Ok((connection, apis))
-    }
-
-    /// Connects, sends the request and interprets the response.
-    pub(crate) fn ask(&self, question: KafkaQuestion) -> Result<KafkaAnswer, ClientError> {
-        let (mut connection, apis) = self.enter()?;
-        match question {
-            // The node answers `Topics` and `ClientEndpoints` from its files, and never asks for them here.
-            KafkaQuestion::Alive
-            | KafkaQuestion::Topics
-            | KafkaQuestion::ClientEndpoints
-            | KafkaQuestion::AnonymousWrites => Ok(KafkaAnswer::Alive),
-            KafkaQuestion::Quorum => {
-                let version = common::<DescribeQuorumRequest>(&apis)?;
-                let body = connection.call(version, &messages::describe_quorum_request())?;
-                self.understand_quorum(Quorum::decode(&body, version)?)
-            }
-            KafkaQuestion::Brokers => {
-                let version = common::<DescribeClusterRequest>(&apis)?;
-                let body = connection.call(version, &messages::describe_cluster_request(version))?;
-                let registered = Registered::decode(&body, version)?;
-                match registered.error {
-                    0 => Ok(KafkaAnswer::Brokers(registered.brokers)),
-                    code => Err(refusal("DescribeCluster", code, registered.message.as_deref())),
-                }
-            }
-            KafkaQuestion::Partitions => {
-                let version = common::<MetadataRequest>(&apis)?;
-                let body = connection.call(version, &messages::metadata_request(version))?;
-                let metadata = Metadata::decode(&body, version)?;
-                match metadata.error {
-                    None => Ok(KafkaAnswer::Partitions(metadata.partitions)),
-                    Some((code, topic)) if topic.is_empty() => Err(refusal("Metadata", code, None)),
-                    Some((code, topic)) => Err(refusal(&format!("Metadata of topic {topic}"), code, None)),
-                }
-            }
-        }
-    }
-
-    fn understand_quorum(&self, quorum: Quorum) -> Result<KafkaAnswer, ClientError> {
-        let someone_else = |leader: i32| leader >= 0 && self.node_id.is_some_and(|own| own != leader);
-        match quorum {
-            // Only the leader answers this. If the answer names another leader, it came from that node, so this one is
-            // not the leader.
-            Quorum::State(state) if someone_else(state.leader_id) => Ok(KafkaAnswer::NotLeader(Some(state.leader_id))),
-            Quorum::State(state) => Ok(KafkaAnswer::Quorum(state)),
-            Quorum::Error {
-                code: NOT_LEADER_OR_FOLLOWER,
-                leader,
-                ..
-            } => Ok(KafkaAnswer::NotLeader(leader.filter(|&leader| someone_else(leader)))),
-            Quorum::Error { code, message, .. } => Err(refusal("DescribeQuorum", code, message.as_deref())),
-        }
     }
 
     /// Connects and logs in.
@@ -244,8 +206,8 @@ pub(crate) fn refusal(what: &str, code: i16, message: Option<&str>) -> ClientErr
     }
 }
 
-trait ReadWrite: Read + Write {}
-impl<T: Read + Write> ReadWrite for T {}
+trait ReadWrite: Read + Write + Send {}
+impl<T: Read + Write + Send> ReadWrite for T {}
 
 /// An open connection. It processes one request at a time.
 pub(crate) struct Connection {

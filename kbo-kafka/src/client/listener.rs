@@ -104,7 +104,7 @@ fn controller_listener(config: &NodeKafkaConfig) -> Result<(&Endpoint, Protocol)
     };
     match protocol_of(config, &endpoint.name) {
         Ok(protocol) => Ok((endpoint, protocol)),
-        Err(other) => Err(unspeakable(&[(endpoint.name.clone(), other)])),
+        Err(UnknownProtocol(other)) => Err(unspeakable(&[(endpoint.name.clone(), other)])),
     }
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn broker_listeners<'a>(
     {
         match protocol_of(config, &endpoint.name) {
             Ok(protocol) => usable.push((endpoint, protocol)),
-            Err(other) => unusable.push((endpoint.name.clone(), other)),
+            Err(UnknownProtocol(other)) => unusable.push((endpoint.name.clone(), other)),
         }
     }
     // Errors in the client properties are reported later, if the properties are needed.
@@ -145,14 +145,18 @@ pub(crate) fn broker_listeners<'a>(
     }
 }
 
-/// The listener's security protocol. The error is the name of an unsupported one.
-pub(crate) fn protocol_of(config: &NodeKafkaConfig, listener: &str) -> Result<Protocol, String> {
+/// The name of a security protocol that Kafka does not have.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct UnknownProtocol(pub(crate) String);
+
+/// The listener's security protocol.
+pub(crate) fn protocol_of(config: &NodeKafkaConfig, listener: &str) -> Result<Protocol, UnknownProtocol> {
     match protocol_name(config, listener) {
         "PLAINTEXT" => Ok(Protocol::Plaintext),
         "SSL" => Ok(Protocol::Ssl),
         "SASL_PLAINTEXT" => Ok(Protocol::SaslPlaintext),
         "SASL_SSL" => Ok(Protocol::SaslSsl),
-        other => Err(other.to_owned()),
+        other => Err(UnknownProtocol(other.to_owned())),
     }
 }
 
@@ -287,10 +291,10 @@ fn unspeakable(listeners: &[(String, String)]) -> NodeError {
 
 #[cfg(test)]
 mod tests {
+    use kbo_core::ports::endpoints::Sasl;
     use kbo_core::secret::Secret;
 
     use super::*;
-    use crate::client::sasl::Sasl;
     use crate::client::tls::KafkaAccess;
     use crate::settings::properties;
 

@@ -71,7 +71,7 @@ async fn look_at(candidates: Vec<(String, u16)>, name: Option<String>, network: 
         let addresses = match resolve(host, *port, connect).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                failures.push(format!("{place}: {}", error.text()));
+                failures.push(format!("{place}: {error}"));
                 continue;
             }
         };

@@ -1,5 +1,8 @@
-//! The Kafka client. [`credentials`] finds what lets kbo in, and [`prober`] asks a node's own Kafka, one bounded try at a time. The caller
-//! decides when to ask again.
+//! The Kafka client.
+//!
+//! A [`Client`] keeps connections to the brokers of a cluster, and each is a [`Broker`](admin::Broker), which has the requests. A request
+//! is sent once, and [`patiently`] repeats it. On a node, [`credentials`] finds what lets kbo in, and [`prober`] the address at which the
+//! node's own Kafka answers.
 
 pub mod admin;
 pub(crate) mod connection;
@@ -14,22 +17,15 @@ pub mod listener;
 mod look;
 mod messages;
 pub mod network;
-pub mod plain;
+mod pool;
 pub mod prober;
+mod retry;
 pub mod sasl;
 #[cfg(test)]
 mod tests;
 pub mod tls;
 pub(crate) mod wire;
 
-// Its input, from kbo.toml and from the inspection of the container.
-
-// What it is configured with.
-
-// Whether a container is a Kafka node at all, for the survey.
-
-// What it does with restored data.
-
-// Whether it is ready.
-
-// What the brokers of a rehearsal serve.
+pub use connection::ClientError;
+pub use pool::Client;
+pub use retry::patiently;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::ids::ClusterId;
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
-use kbo_core::ports::monitor::LISTENER_DETAILS;
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Delay, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
 use parking_lot::Mutex;
@@ -17,7 +17,6 @@ use super::connection::{Attempt, ClientError};
 use super::credentials::{Credentials, Login};
 use super::listener::{self, Addresses, Side, Target};
 use super::network::{CLOSED, Network};
-use super::sasl::Sasl;
 use super::tls::Tls;
 use super::{admin, look};
 use crate::settings::config::{NodeKafkaConfig, shown};
@@ -126,8 +125,12 @@ impl Prober {
             | KafkaQuestion::ClientEndpoints
             | KafkaQuestion::AnonymousWrites => Side::Broker,
         };
-        let answer = self.converse(side, move |attempt| attempt.ask(question)).await?;
-        Ok(answer.unwrap_or_else(KafkaAnswer::NotYet))
+        let answer = self
+            .converse(side, move |attempt| {
+                admin::Broker::connect(attempt, "")?.answer(question)
+            })
+            .await?;
+        Ok(answer.unwrap_or_else(|attempts| KafkaAnswer::NotYet(Delay::of_attempts(attempts))))
     }
 
     /// Sends an administrative request to the node's broker, once, if that belongs to `cluster`. Problems are reported
@@ -170,7 +173,7 @@ impl Prober {
         }
         self.put_remembered_first(side, &mut target);
         if target.candidates.is_empty() {
-            let message = format!("{LISTENER_DETAILS}{} has no known address", target.listener);
+            let message = format!("Kafka's listener {} has no known address", target.listener);
             return Err(
                 NodeError::new(NodeErrorKind::State, message).hint("set the node's host, or advertised.listeners")
             );
@@ -330,7 +333,7 @@ impl<'a> Failures<'a> {
             }
             ClientError::Failed(mut error) => {
                 self.texts.push(format!("{place}: {}", error.message));
-                error.message = format!("{LISTENER_DETAILS}{} at {place}: {}", self.listener, error.message);
+                error.message = format!("Kafka's listener {} at {place}: {}", self.listener, error.message);
                 // As long as a more reliable address is closed, the peer at a less reliable one may be a different
                 // node.
                 if !self.starting && self.failed.is_none() {
@@ -344,7 +347,7 @@ impl<'a> Failures<'a> {
         match self.failed {
             Some(error) => Err(error),
             None => Ok(format!(
-                "{LISTENER_DETAILS}{} at {}",
+                "Kafka's listener {} at {}",
                 self.listener,
                 self.texts.join("; ")
             )),

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::path::Path;
 
+use kbo_core::ports::endpoints::{Sasl, Trust};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use openssl::error::ErrorStack;
@@ -16,7 +17,6 @@ use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
 use openssl::x509::{X509, X509VerifyResult};
 
 use super::connection::ClientError;
-use super::sasl::Sasl;
 
 /// Settings for access to a node's Kafka, from kbo.toml. With TLS, the peer's certificate is always verified.
 #[derive(Debug, Clone)]
@@ -124,6 +124,16 @@ impl Tls {
         Ok(Self {
             context: builder.build(),
             verify_hostname: access.verify_hostname,
+        })
+    }
+
+    pub(crate) fn trusting(trust: &Trust) -> Result<Self, NodeError> {
+        Self::new(&KafkaAccess {
+            ca_pem: trust.authorities.clone(),
+            cert_pem: trust.identity.as_ref().map(|own| own.chain.clone()),
+            key_pem: trust.identity.as_ref().map(|own| own.key.clone()),
+            verify_hostname: trust.verify_hostname,
+            ..KafkaAccess::default()
         })
     }
 

@@ -1,5 +1,6 @@
 //! `leader-epoch-checkpoint`: the first offset of each leader epoch.
 
+use kbo_core::flaw::Defect;
 use kbo_core::text::counted;
 
 /// The leader epochs of a partition, oldest first: epoch and first offset.
@@ -13,13 +14,13 @@ impl Epochs {
     ///
     /// # Errors
     /// Fails on text that Kafka would not read, and on epochs that do not ascend.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, Defect> {
         let mut lines = text.lines();
         if text.is_empty() {
             return Ok(Self::default());
         }
         if lines.next().map(str::trim) != Some("0") {
-            return Err("the version is not 0".to_owned());
+            return Err("the version is not 0".into());
         }
         let count: usize = lines
             .next()
@@ -31,13 +32,13 @@ impl Epochs {
             let entry = entry.and_then(|(epoch, start)| Some((epoch.parse().ok()?, start.trim().parse().ok()?)));
             let (epoch, start) = entry.ok_or_else(|| format!("line {} is malformed", epochs.len() + 3))?;
             if epochs.last().is_some_and(|last| epoch <= last.0 || start < last.1) {
-                return Err(format!("epoch {epoch} at offset {start} is out of order"));
+                return Err(format!("epoch {epoch} at offset {start} is out of order").into());
             }
             epochs.push((epoch, start));
         }
         match epochs.len() {
             found if found == count => Ok(Self(epochs)),
-            found => Err(format!("{} expected, {found} found", counted(count, "epoch"))),
+            found => Err(format!("{} expected, {found} found", counted(count, "epoch")).into()),
         }
     }
 

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kbo_core::ports::endpoints::{ClientEndpoint, KeyPair, Trust, User};
+use kbo_core::ports::endpoints::{ClientEndpoint, KeyPair, Trust};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 
 use crate::client::credentials::{Credentials, Login};
@@ -19,7 +19,7 @@ pub fn of_broker(
     config: &NodeKafkaConfig,
     addresses: &Addresses,
     credentials: &Credentials,
-) -> Result<Vec<Result<ClientEndpoint, String>>, NodeError> {
+) -> Result<Vec<Result<ClientEndpoint, NodeError>>, NodeError> {
     let listeners = listener::broker_listeners(config, credentials)?.into_iter();
     let entrances = listeners.map(|(endpoint, protocol)| {
         credentials.suffice(config, &endpoint.name, protocol)?;
@@ -36,7 +36,7 @@ pub fn of_broker(
             &credentials.login(config, &endpoint.name, protocol)?,
         )
     });
-    Ok(entrances.map(|found| found.map_err(|error| error.message)).collect())
+    Ok(entrances.collect())
 }
 
 /// Entrances at these addresses, with the credentials in a file such as Kafka's tools take as `--command-config`. Without one, they use
@@ -67,7 +67,7 @@ fn login_of(file: &Path) -> Result<Login, NodeError> {
         NodeKafkaConfig::default(),
         credentials.client_protocol()?.unwrap_or_default(),
     );
-    let protocol = listener::protocol_of(&config, &listener).map_err(|other| {
+    let protocol = listener::protocol_of(&config, &listener).map_err(|listener::UnknownProtocol(other)| {
         unusable(format!(
             "security.protocol in {name} is {other}, which kbo does not support"
         ))
@@ -85,11 +85,7 @@ fn entrance(address: String, login: &Login) -> Result<ClientEndpoint, NodeError>
     Ok(ClientEndpoint {
         address,
         tls: login.tls.as_ref().map(trust).transpose()?,
-        sasl: login.sasl.as_ref().map(|sasl| User {
-            mechanisms: sasl.suitable(login.tls.is_some()),
-            name: sasl.username.clone(),
-            password: sasl.password.clone(),
-        }),
+        sasl: login.sasl.clone(),
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 
-use super::{ClientError, Remote, given_up};
+use super::{ClientError, Remote};
 use crate::client::admin::{DEBUGGER, Fetch};
 
 /// One end of a partition, with its number in a ListOffsets request.
@@ -23,7 +23,7 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses, or a leader does not answer.
     pub fn offsets(&self, topic: &str, edge: Edge) -> Result<Vec<i64>, NodeError> {
-        self.patiently(&format!("read the offsets of topic {topic}"), || {
+        self.retried(&format!("read the offsets of topic {topic}"), || {
             let leaders = self.known(topic)?.leaders;
             let mut led: BTreeMap<String, Vec<PartitionName>> = BTreeMap::new();
             for (number, leader) in &leaders {
@@ -32,7 +32,7 @@ impl Remote {
             }
             let mut offsets = BTreeMap::new();
             for (leader, names) in led {
-                self.ask(&[leader], |broker| {
+                self.client.ask_at(&[leader], |broker| {
                     // A consumer would get the high watermark instead of the end of the log.
                     for (name, (code, offset)) in broker.offsets(&names, DEBUGGER, edge as i64, false)? {
                         broker.check("ListOffsets", code, "")?;
@@ -54,7 +54,7 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses, or has no such batch within two minutes.
     pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
-        self.patiently(&format!("read {topic}-{partition} at offset {offset}"), || {
+        self.retried(&format!("read {topic}-{partition} at offset {offset}"), || {
             self.batches_at(topic, partition, offset, bytes)
         })
     }
@@ -67,13 +67,13 @@ impl Remote {
         self.batches_at(topic, partition, offset, bytes)
             .map_err(|error| match error {
                 ClientError::NotYet(why) => NodeError::new(NodeErrorKind::State, why),
-                error => given_up(error),
+                error => error.into(),
             })
     }
 
     fn batches_at(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), ClientError> {
         let leader = self.known(topic)?.leaders.remove(&partition);
-        self.ask(leader.as_slice(), |broker| {
+        self.client.ask_at(leader.as_slice(), |broker| {
             let fetch = Fetch {
                 offset,
                 bytes,

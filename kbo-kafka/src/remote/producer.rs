@@ -53,10 +53,10 @@ impl Remote {
             Codec::Gzip | Codec::Zstd => Codec::Lz4,
             built_in => built_in,
         };
-        self.prove_brokers()?;
+        self.client.prove_brokers().map_err(NodeError::from)?;
         let mut config = self.login();
         config
-            .set("bootstrap.servers", self.brokers.join(","))
+            .set("bootstrap.servers", self.client.brokers().join(","))
             .set("client.id", "kbo")
             .set("enable.idempotence", "true")
             // Otherwise it would go on behind a batch that has failed.
@@ -93,7 +93,7 @@ impl Remote {
     fn login(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         let mut protocol = "plaintext".to_owned();
-        if let Some(trust) = &self.entrance.tls {
+        if let Some(trust) = &self.client.endpoint().tls {
             protocol = "ssl".to_owned();
             config.set(
                 "ssl.endpoint.identification.algorithm",
@@ -112,10 +112,10 @@ impl Remote {
                     .set("ssl.key.pem", own.key.expose());
             }
         }
-        if let Some(user) = &self.entrance.sasl {
+        if let Some(user) = &self.client.endpoint().sasl {
             protocol.insert_str(0, "sasl_");
             config
-                .set("sasl.username", &user.name)
+                .set("sasl.username", &user.username)
                 .set("sasl.password", user.password.expose());
             if let Some(mechanism) = user.mechanisms.first() {
                 config.set("sasl.mechanism", mechanism.name());

@@ -12,7 +12,7 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::run::cancel::Cancel;
 use kbo_core::topics::COMMITS;
 
-use super::{ClientError, Edge, Position, REQUEST, Remote, Settings, about};
+use super::{ClientError, Edge, Position, Remote, Settings};
 use crate::client::admin::{BROKER, Broker, CONSUMER, ClusterMetadata, DEBUGGER, Fetch, Fetched};
 
 const ACLS: &str = "the principal needs READ and DESCRIBE_CONFIGS on the topics, and DESCRIBE on their groups";
@@ -31,7 +31,6 @@ pub struct ClusterReader {
     /// The topic for whose deletion the last request has failed.
     vanished: Cell<Option<String>>,
     metadata: RefCell<Option<ClusterMetadata>>,
-    connections: RefCell<BTreeMap<String, (Instant, Broker)>>,
     /// The most bytes for the next fetch.
     appetite: Cell<i32>,
 }
@@ -97,7 +96,6 @@ impl ClusterReader {
             missing: RefCell::default(),
             vanished: Cell::default(),
             metadata: RefCell::default(),
-            connections: RefCell::default(),
             appetite: Cell::new(i32::MAX),
         };
         reader.list().map(|_| reader)
@@ -106,7 +104,7 @@ impl ClusterReader {
     /// Lists the topics again, and returns whether they have changed.
     pub fn list(&mut self) -> Result<bool, NodeError> {
         self.metadata.take();
-        let topics = self.patiently("list the topics", |metadata| {
+        let topics = self.with_metadata("list the topics", |metadata| {
             let listed = metadata.topics.iter().map(|(name, (id, partitions))| {
                 // A partition that is being moved has the old and the new replicas.
                 let replication = partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(1);
@@ -131,13 +129,13 @@ impl ClusterReader {
     }
 
     /// All settings of the first broker that tells them. The error is that of the last one.
-    pub fn broker_settings(&self) -> Result<Result<Settings, String>, NodeError> {
-        self.patiently("read the settings of the brokers", |metadata| {
-            let mut found = Err("no broker is registered".to_owned());
+    pub fn broker_settings(&self) -> Result<Result<Settings, ClientError>, NodeError> {
+        self.with_metadata("read the settings of the brokers", |metadata| {
+            let mut found = Err(ClientError::NotYet("no broker is registered".to_owned()));
             for (id, address) in &metadata.brokers {
                 match self.ask(address, |broker| broker.settings(BROKER, &id.to_string(), true)) {
                     Ok(settings) => return Ok(Ok(settings)),
-                    Err(error) => found = Err(error.text().to_owned()),
+                    Err(error) => found = Err(error),
                 }
             }
             Ok(found)
@@ -146,7 +144,7 @@ impl ClusterReader {
 
     /// A topic's own settings, and all that apply to it.
     pub fn settings(&self, topic: &str) -> Result<(Settings, Settings), NodeError> {
-        self.patiently(&format!("read the settings of topic {topic}"), |metadata| {
+        self.with_metadata(&format!("read the settings of topic {topic}"), |metadata| {
             let leader = self.leader(metadata, &PartitionName::new(topic, 0))?;
             self.ask(leader, |broker| {
                 Ok((broker.config(topic, false)?, broker.config(topic, true)?))
@@ -156,21 +154,21 @@ impl ClusterReader {
 
     /// For each partition, the offset of an [`Edge`], or of the first record from a time on. That is negative if there is none.
     pub fn offsets(&self, names: &[PartitionName], time: i64) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
-        self.patiently("read the offsets of the partitions", |metadata| {
+        self.with_metadata("read the offsets of the partitions", |metadata| {
             self.offsets_now(metadata, names, CONSUMER, time, false)
         })
     }
 
     /// Where the first open transaction of each partition begins, or else its end.
     pub fn stable_ends(&self, names: &[PartitionName]) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
-        self.patiently("read the offsets of the partitions", |metadata| {
+        self.with_metadata("read the offsets of the partitions", |metadata| {
             self.offsets_now(metadata, names, CONSUMER, Edge::End as i64, true)
         })
     }
 
     /// Where each leader's log ends, with the records that not all replicas have yet.
     pub fn log_ends(&self, names: &[PartitionName]) -> Result<BTreeMap<PartitionName, i64>, NodeError> {
-        self.patiently("read the offsets of the partitions", |metadata| {
+        self.with_metadata("read the offsets of the partitions", |metadata| {
             self.offsets_now(metadata, names, DEBUGGER, Edge::End as i64, false)
         })
     }
@@ -206,7 +204,7 @@ impl ClusterReader {
     /// An empty answer is no end of a log: a slow read from tiered storage has it too. So it waits, and asks for less.
     pub fn fetch(&self, part: Part<'_>) -> Result<Answer, NodeError> {
         let Part { name, offset, end, .. } = part;
-        self.patiently(&format!("read {name} at offset {offset}"), |metadata| {
+        self.with_metadata(&format!("read {name} at offset {offset}"), |metadata| {
             let bytes = part.bytes.min(self.appetite.get());
             let appetite = self.appetite.replace(SMALLEST.max(bytes / 4));
             let read = |read_committed| {
@@ -301,7 +299,7 @@ impl ClusterReader {
         let mut seen = BTreeMap::new();
         // A group whose coordinator moves between two brokers' answers is in neither, so all are asked twice.
         for _ in 0..2 {
-            self.patiently("read the offsets of the groups", |metadata| {
+            self.with_metadata("read the offsets of the groups", |metadata| {
                 let mut coordinators = metadata
                     .topics
                     .get(COMMITS)
@@ -349,7 +347,7 @@ impl ClusterReader {
 
     /// Fails if a topic is no longer the one that it was at first. A fetch goes by the name alone.
     pub fn confirm(&self, topic: &str) -> Result<(), NodeError> {
-        self.patiently(&format!("describe topic {topic}"), |metadata| {
+        self.with_metadata(&format!("describe topic {topic}"), |metadata| {
             let name = PartitionName::new(topic, 0);
             let now = self.ask(self.leader(metadata, &name)?, |broker| {
                 broker.metadata(&[topic.to_owned()])
@@ -366,7 +364,9 @@ impl ClusterReader {
         };
         let Some((id, partitions)) = metadata.topics.get(&name.topic) else {
             return match self.missing.borrow().get(&name.topic) {
-                Some((since, answers)) if since.elapsed() > MISSING && *answers > self.remote.brokers.len() => {
+                Some((since, answers))
+                    if since.elapsed() > MISSING && *answers > self.remote.client.brokers().len() =>
+                {
                     vanished("")
                 }
                 _ => Err(ClientError::NotYet(format!("topic {} is gone", name.topic))),
@@ -382,20 +382,21 @@ impl ClusterReader {
         leader.ok_or_else(|| ClientError::NotYet(format!("{name} has no leader")))
     }
 
-    fn patiently<T>(
+    /// Repeats an attempt, with new metadata after each failure.
+    fn with_metadata<T>(
         &self,
         doing: &str,
         mut attempt: impl FnMut(&ClusterMetadata) -> Result<T, ClientError>,
     ) -> Result<T, NodeError> {
-        let mut brokers = self.remote.brokers.clone();
+        let mut brokers = self.remote.client.brokers().to_vec();
         self.vanished.take();
-        self.remote.patiently(doing, || {
+        self.remote.retried(doing, || {
             let metadata = match self.metadata.take() {
                 Some(metadata) => metadata,
                 None => {
                     // One that is cut off from the others would repeat what it knew last.
                     brokers.rotate_left(1);
-                    self.remote.ask(&brokers, |broker| {
+                    self.remote.client.ask_at(&brokers, |broker| {
                         let (metadata, errors) = broker.metadata_of(None)?;
                         errors
                             .iter()
@@ -426,23 +427,6 @@ impl ClusterReader {
         address: &str,
         question: impl FnOnce(&mut Broker) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        // A connection has one deadline for all its requests.
-        let kept = self
-            .connections
-            .borrow_mut()
-            .remove(address)
-            .filter(|(since, _)| since.elapsed() < REQUEST / 4);
-        let (since, mut broker) = match kept {
-            Some(kept) => kept,
-            None => (
-                Instant::now(),
-                self.remote.connect_to(address).map_err(|error| about(address, error))?,
-            ),
-        };
-        let answer = question(&mut broker).map_err(|error| about(address, error))?;
-        self.connections
-            .borrow_mut()
-            .insert(address.to_owned(), (since, broker));
-        Ok(answer)
+        self.remote.client.ask_at(&[address], question)
     }
 }

@@ -6,8 +6,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kbo_core::ports::node::NodeError;
 
 use super::{ClientError, LiveTopic, Remote};
-use crate::client::admin::{Broker, topic_name};
-use crate::client::wire::Malformed;
+use crate::client::admin::{Broker, TOPIC, topic_name};
 
 const INVALID_REPLICATION_FACTOR: i16 = 38;
 
@@ -44,8 +43,8 @@ impl Remote {
     /// # Errors
     /// Fails with Kafka's reason if it could not.
     pub fn rehearse(&self, topic: &mut NewTopic) -> Result<Settings, NodeError> {
-        self.patiently(&format!("create topic {}", topic.name), || {
-            self.ask(&self.brokers, |broker| {
+        self.retried(&format!("create topic {}", topic.name), || {
+            self.client.ask_any(|broker| {
                 loop {
                     match topic.create(broker, true)? {
                         (INVALID_REPLICATION_FACTOR, ..) if topic.replication > 1 => topic.replication -= 1,
@@ -62,13 +61,13 @@ impl Remote {
     /// Also fails if it exists.
     pub fn create(&self, topic: &NewTopic) -> Result<LiveTopic, NodeError> {
         let doing = format!("create topic {}", topic.name);
-        self.patiently(&doing, || {
-            self.ask(&self.brokers, |broker| {
+        self.retried(&doing, || {
+            self.client.ask_any(|broker| {
                 let (code, why, _) = topic.create(broker, false)?;
                 broker.check("CreateTopics", code, &why)
             })
         })?;
-        self.patiently(&doing, || self.known(&topic.name))
+        self.retried(&doing, || self.known(&topic.name))
     }
 
     /// The settings of a topic, including the cluster's defaults.
@@ -76,8 +75,8 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses or does not answer.
     pub fn settings(&self, topic: &str) -> Result<Settings, NodeError> {
-        self.patiently(&format!("read the settings of topic {topic}"), || {
-            self.ask(&self.brokers, |broker| broker.config(topic, true))
+        self.retried(&format!("read the settings of topic {topic}"), || {
+            self.client.ask_any(|broker| broker.config(topic, true))
         })
     }
 
@@ -86,8 +85,8 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses or does not answer.
     pub fn own_settings(&self, topic: &str) -> Result<Settings, NodeError> {
-        self.patiently(&format!("read the settings of topic {topic}"), || {
-            self.ask(&self.brokers, |broker| broker.config(topic, false))
+        self.retried(&format!("read the settings of topic {topic}"), || {
+            self.client.ask_any(|broker| broker.config(topic, false))
         })
     }
 
@@ -96,12 +95,9 @@ impl Remote {
     /// # Errors
     /// Fails if Kafka refuses or does not answer.
     pub fn change(&self, topic: &str, settings: &BTreeMap<String, Option<String>>) -> Result<(), NodeError> {
-        self.patiently(&format!("change the settings of topic {topic}"), || {
-            self.ask(&self.brokers, |broker| {
-                let result = broker.alter([(topic, settings.clone())], false)?.pop();
-                let (code, why, _) = result.ok_or(Malformed("it has no result"))?;
-                broker.check("IncrementalAlterConfigs", code, &why)
-            })
+        self.retried(&format!("change the settings of topic {topic}"), || {
+            self.client
+                .ask_any(|broker| broker.change(TOPIC, topic, settings.clone()))
         })
     }
 }

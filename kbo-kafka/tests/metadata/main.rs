@@ -36,7 +36,7 @@ fn image(files: &[(&str, &[u8])]) -> Result<Image, String> {
         })
         .collect();
     let parts: Vec<Part<'_>> = opens.iter().map(|(name, open)| Part { name, open }).collect();
-    read(&parts)
+    Ok(read(&parts)?)
 }
 
 fn topics(image: &Image) -> BTreeMap<&str, Vec<i32>> {
@@ -197,7 +197,7 @@ fn a_running_nodes_metadata_tell_what_was_set_for_all_brokers() {
         b"no record batch, though as long as the header of one: 61 bytes",
     )
     .unwrap();
-    assert!(read_in(dir.path()).unwrap_err().contains(NEW.0));
+    assert!(read_in(dir.path()).unwrap_err().0.contains(NEW.0));
 }
 
 /// Records as written by `MetadataRecordSerde` of Kafka 4.1.1.

@@ -42,22 +42,22 @@ fn own_pod() -> String {
 }
 
 /// The node of a Job with its leases.
-fn node_of(charter: &JobSpec) -> (LocalNode, DiskLeaseStore) {
-    let node = LocalNode::new(NodeSpec::of(&charter.node), None);
-    let shelf = DiskLeaseStore::new(charter.node.name.clone(), node.work_root());
-    (node, shelf)
+fn node_of(job_spec: &JobSpec) -> (LocalNode, DiskLeaseStore) {
+    let node = LocalNode::new(NodeSpec::of(&job_spec.node), None);
+    let lease_store = DiskLeaseStore::new(job_spec.node.name.clone(), node.work_root());
+    (node, lease_store)
 }
 
 /// The leases of this Job's agents that are not undone.
-fn open_leases(charter: &JobSpec, shelf: &DiskLeaseStore) -> Result<Vec<LeaseName>, NodeError> {
-    let mut all = shelf.list()?;
-    all.retain(|lease| lease.holder.starts_with(&charter.job) && lease.state != State::Undone);
+fn open_leases(job_spec: &JobSpec, lease_store: &DiskLeaseStore) -> Result<Vec<LeaseName>, NodeError> {
+    let mut all = lease_store.list()?;
+    all.retain(|lease| lease.holder.starts_with(&job_spec.job) && lease.state != State::Undone);
     Ok(all)
 }
 
 /// What a lease has to undo, unless the nodes have agreed to keep it.
-fn debt(shelf: &DiskLeaseStore, lease: &LeaseName) -> Option<PendingUndo> {
-    shelf.read(lease).ok()?.filter(|duty| !duty.agreed)
+fn debt(lease_store: &DiskLeaseStore, lease: &LeaseName) -> Option<PendingUndo> {
+    lease_store.read(lease).ok()?.filter(|pending| !pending.agreed)
 }
 
 /// What `kbo job-agent` does.
@@ -66,17 +66,17 @@ fn debt(shelf: &DiskLeaseStore, lease: &LeaseName) -> Option<PendingUndo> {
 /// Fails outside a Job, or if the leases cannot be read. Kubernetes then starts it again.
 pub async fn keep_job() -> Result<(), NodeError> {
     let failed = |text: String| NodeError::new(NodeErrorKind::Agent, text);
-    let charter = JobSpec::of_this_pod().ok_or_else(|| failed("this is no pod of kbo".to_owned()))?;
+    let job_spec = JobSpec::of_this_pod().ok_or_else(|| failed("this is no pod of kbo".to_owned()))?;
     let roll = roll(Sign::Agents).map_err(|error| failed(format!("cannot open {}: {error}", Sign::Agents)))?;
-    let api = Api::of_this_pod(&charter.namespace)?;
+    let api = Api::of_this_pod(&job_spec.namespace)?;
     tokio::select! {
-        served = serve(&api, &charter, &roll) => served?,
-        () = displaced(&api, &charter) => {}
+        served = serve(&api, &job_spec, &roll) => served?,
+        () = displaced(&api, &job_spec) => {}
     }
     // If these fail, the Job completes, and Kubernetes removes it a moment later.
     let _ = api
         .delete(
-            &format!("jobs/{}", charter.job),
+            &format!("jobs/{}", job_spec.job),
             json!({ "propagationPolicy": "Background" }),
         )
         .await;
@@ -85,20 +85,21 @@ pub async fn keep_job() -> Result<(), NodeError> {
 }
 
 /// Returns when nothing is left to do, with the roll locked against further agents.
-async fn serve(api: &Api, charter: &JobSpec, roll: &File) -> Result<(), NodeError> {
+async fn serve(api: &Api, job_spec: &JobSpec, roll: &File) -> Result<(), NodeError> {
     let mut tried = BTreeSet::new();
     // A pod that replaces a lost one may have Kafka's pod to release.
-    let is_first = open_leases(charter, &node_of(charter).1).is_ok_and(|left| left.is_empty());
+    let is_first = open_leases(job_spec, &node_of(job_spec).1).is_ok_and(|left| left.is_empty());
     let mut patience = if is_first { FIRST } else { IDLE };
     loop {
         idle(roll, std::mem::replace(&mut patience, IDLE)).await;
-        let (node, shelf) = node_of(charter);
-        let mut left = open_leases(charter, &shelf)?;
+        let (node, lease_store) = node_of(job_spec);
+        let mut left = open_leases(job_spec, &lease_store)?;
         // What an heir could not undo stays for `kbo recover`. But only this Job would release the pod without it.
         let has_pod =
-            left.is_empty() || !matches!(api.get(&format!("pods/{}", charter.node.container)).await, Ok(None));
+            left.is_empty() || !matches!(api.get(&format!("pods/{}", job_spec.node.container)).await, Ok(None));
         left.retain(|lease| {
-            !tried.contains(&lease.holder) || has_pod && debt(&shelf, lease).is_some_and(|duty| duty.is_grave())
+            !tried.contains(&lease.holder)
+                || has_pod && debt(&lease_store, lease).is_some_and(|pending| pending.is_grave())
         });
         let Some(dead) = left.pop() else { return Ok(()) };
         let _ = roll.unlock();
@@ -111,20 +112,23 @@ async fn serve(api: &Api, charter: &JobSpec, roll: &File) -> Result<(), NodeErro
             claim: None,
             bound: Some(dead.run),
         };
-        let leases = Leases::new(Box::new(shelf), holder, clock.clone());
+        let leases = Leases::new(Box::new(lease_store), holder, clock.clone());
         let mut heir = Agent::new(node, leases, standing, AgentTimes::default(), clock);
         // An undo that the dead agent had begun is an error for its client, and work for its heir.
         let _ = heir.come_again().await;
         heir.vanished().await;
-        pause_while_held_back(charter).await?;
+        pause_while_held_back(job_spec).await?;
     }
 }
 
-async fn pause_while_held_back(charter: &JobSpec) -> Result<(), NodeError> {
-    let ((_, shelf), until) = (node_of(charter), Instant::now() + HELD_BACK);
-    let is_held_back =
-        |lease: &LeaseName| debt(&shelf, lease).is_some_and(|duty| duty.taken_back && duty.swapped.is_empty());
-    while Instant::now() < until && !Sign::Dismissed.is_set() && open_leases(charter, &shelf)?.iter().any(is_held_back)
+async fn pause_while_held_back(job_spec: &JobSpec) -> Result<(), NodeError> {
+    let ((_, lease_store), until) = (node_of(job_spec), Instant::now() + HELD_BACK);
+    let is_held_back = |lease: &LeaseName| {
+        debt(&lease_store, lease).is_some_and(|pending| pending.taken_back && pending.swapped.is_empty())
+    };
+    while Instant::now() < until
+        && !Sign::Dismissed.is_set()
+        && open_leases(job_spec, &lease_store)?.iter().any(is_held_back)
     {
         sleep(LOOK * 20).await;
     }
@@ -146,12 +150,12 @@ async fn idle(roll: &File, patience: Duration) {
 
 /// Returns if Kafka's pod waits on another machine for the volume that this pod keeps attached here. The centre then starts the Job
 /// again over there, where it finds the lease.
-async fn displaced(api: &Api, charter: &JobSpec) {
+async fn displaced(api: &Api, job_spec: &JobSpec) {
     let pod = async |path: String| api.get(&path).await.ok()?.map(PodObject);
     let mut was_waiting = false;
     loop {
         sleep(ELSEWHERE).await;
-        let both = pod(format!("pods/{}", charter.node.container))
+        let both = pod(format!("pods/{}", job_spec.node.container))
             .await
             .zip(pod(own_pod()).await);
         let is_waiting = both.is_some_and(|(kafka, own)| {
@@ -160,7 +164,7 @@ async fn displaced(api: &Api, charter: &JobSpec) {
                 && !kafka.is_deleted()
                 && kafka.0["status"]["podIP"].is_null()
         });
-        if is_waiting && was_waiting && may_leave(charter) {
+        if is_waiting && was_waiting && may_leave(job_spec) {
             return;
         }
         was_waiting = is_waiting;
@@ -168,9 +172,9 @@ async fn displaced(api: &Api, charter: &JobSpec) {
 }
 
 /// Without a centre, nobody else would swap restored data back.
-fn may_leave(charter: &JobSpec) -> bool {
-    let (_, shelf) = node_of(charter);
-    let has_swapped = |lease: &LeaseName| debt(&shelf, lease).is_some_and(|duty| !duty.swapped.is_empty());
+fn may_leave(job_spec: &JobSpec) -> bool {
+    let (_, lease_store) = node_of(job_spec);
+    let has_swapped = |lease: &LeaseName| debt(&lease_store, lease).is_some_and(|pending| !pending.swapped.is_empty());
     roll(Sign::Clients).is_ok_and(|roll| roll.try_lock().is_err())
-        || open_leases(charter, &shelf).is_ok_and(|all| !all.iter().any(has_swapped))
+        || open_leases(job_spec, &lease_store).is_ok_and(|all| !all.iter().any(has_swapped))
 }

@@ -59,6 +59,7 @@ pub struct DiskLeaseStore {
     marks: Vec<(PathBuf, String)>,
     /// Folder and node name of the leases that were found by their first line.
     aliases: Mutex<BTreeMap<Key, (PathBuf, String)>>,
+    is_of_companion: bool,
 }
 
 /// Creates a name for this agent that is unique on the node. In helper containers all agents have the same pid, so the
@@ -67,7 +68,7 @@ pub fn new_holder() -> String {
     let nanos = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_nanos());
-    let job = kbo_transport::kubernetes::JobSpec::of_this_pod().map_or_else(String::new, |charter| charter.job + "-");
+    let job = kbo_transport::kubernetes::JobSpec::of_this_pod().map_or_else(String::new, |job_spec| job_spec.job + "-");
     format!("{job}{:x}-{nanos:x}", std::process::id())
 }
 
@@ -80,11 +81,13 @@ impl DiskLeaseStore {
             open: BTreeMap::new(),
             marks: Vec::new(),
             aliases: Mutex::default(),
+            is_of_companion: false,
         }
     }
 
     /// Also finds the leases that other configurations have on this node.
     pub(crate) fn recognising(mut self, spec: &NodeSpec) -> Self {
+        self.is_of_companion = spec.companion.is_some();
         let log_dirs = spec.dirs.iter().filter(|dir| dir.dataset == Dataset::Data);
         // Nodes may share a work root, and on a network share also the name of their container.
         let mark = |place: Place| {
@@ -198,7 +201,7 @@ impl LeaseStore for DiskLeaseStore {
         self.place(slip).parent().map(|folder| folder.display().to_string())
     }
 
-    fn put(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<bool, NodeError> {
+    fn put(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<bool, NodeError> {
         // Missing parent directories are left to staging. Created here, only our user could access them.
         let Some(folder) = self.folder.as_ref().filter(|folder| work::has_room_for(folder)) else {
             return Ok(false);
@@ -239,7 +242,7 @@ impl LeaseStore for DiskLeaseStore {
         let mark = self.marks_in(folder).next().unwrap_or_default();
         let written = (file.try_lock().map_err(std::io::Error::from))
             .and_then(|()| file.write_all(mark.as_bytes()))
-            .and_then(|()| append(&mut file, duty))
+            .and_then(|()| append(&mut file, pending))
             .and_then(|()| fs::rename(&temporary, &path))
             .and_then(|()| File::open(folder)?.sync_all());
         match written {
@@ -254,13 +257,13 @@ impl LeaseStore for DiskLeaseStore {
         }
     }
 
-    fn append(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<(), NodeError> {
+    fn append(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<(), NodeError> {
         let path = self.place(slip);
         let Some(Locked(file)) = self.open.get_mut(&slip.run) else {
             let error = std::io::Error::other("this agent did not create it");
             return Err(failed("write", &path, &error));
         };
-        append(file, duty).map_err(|error| failed("write", &path, &error))
+        append(file, pending).map_err(|error| failed("write", &path, &error))
     }
 
     fn rename(&mut self, from: &LeaseName, to: &LeaseName) -> Result<bool, NodeError> {
@@ -280,7 +283,14 @@ impl LeaseStore for DiskLeaseStore {
 
     fn read(&self, slip: &LeaseName) -> Result<Option<PendingUndo>, NodeError> {
         let path = self.place(slip);
-        last_line(&path).map_err(|error| failed("read", &path, &error))
+        let mut lease = last_line(&path).map_err(|error| failed("read", &path, &error))?;
+        // Up to 0.5, the Streams state is called `config`, which no companion has.
+        for dataset in lease.iter_mut().flat_map(|lease| &mut lease.swapped) {
+            if self.is_of_companion && *dataset == Dataset::Config {
+                *dataset = Dataset::StreamsState;
+            }
+        }
+        Ok(lease)
     }
 
     fn is_there(&self, slip: &LeaseName) -> bool {
@@ -349,8 +359,8 @@ fn sync_removal(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn append(file: &mut File, duty: &PendingUndo) -> std::io::Result<()> {
-    let mut line = serde_json::to_vec(duty)?;
+fn append(file: &mut File, pending: &PendingUndo) -> std::io::Result<()> {
+    let mut line = serde_json::to_vec(pending)?;
     line.push(b'\n');
     file.seek(SeekFrom::End(0))?;
     file.write_all(&line)?;

@@ -146,8 +146,8 @@ impl Session {
             }
         };
         let clock = Arc::new(SystemClock::default());
-        let shelf = DiskLeaseStore::new(node.spec().node.clone(), folder).recognising(node.spec());
-        let leases = Leases::new(Box::new(shelf), new_holder(), clock.clone());
+        let lease_store = DiskLeaseStore::new(node.spec().node.clone(), folder).recognising(node.spec());
+        let leases = Leases::new(Box::new(lease_store), new_holder(), clock.clone());
         let mut agent = Agent::new(node, leases, standing, limits.times, clock);
         let begun = agent.come_again().await;
         let session = Self { agent, inbox, outbox };

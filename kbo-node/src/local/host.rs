@@ -9,7 +9,6 @@ use kbo_core::agent::Host;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{Companion, Dataset, Role, Runner};
 use kbo_core::ports::node::{LogDirLock, NodeError, NodeErrorKind};
-use kbo_core::restore::streams::STATE;
 use kbo_kafka::settings::config::NodeKafkaConfig;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -142,7 +141,7 @@ impl Host for LocalNode {
     }
 
     async fn swapped(&self, run: &RunId) -> Result<Vec<Dataset>, NodeError> {
-        let state = self.is_state_aside(run).await?.then_some(STATE);
+        let state = self.is_state_aside(run).await?.then_some(Dataset::StreamsState);
         let (run, dirs) = (run.clone(), self.spec.dirs.clone());
         let swapped = blocking(move || swap::swapped(&run, &dirs)).await?;
         Ok(state.into_iter().chain(swapped).collect())

@@ -18,7 +18,7 @@ use kbo_core::container::Body;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::endpoints::ClientEndpoints;
 use kbo_core::ports::node::{
-    ContainerState, KafkaAnswer, KafkaQuestion, ListenerFacts, Mount, NodeContainer as _, NodeError, NodeKafka,
+    ContainerState, Delay, KafkaAnswer, KafkaQuestion, ListenerFacts, Mount, NodeContainer as _, NodeError, NodeKafka,
     QuorumSetup, TopicsAnswer, TopicsRequest,
 };
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
@@ -272,10 +272,10 @@ impl NodeKafka for LocalNode {
         if let Some(pod) = &self.pod
             && let Some(why) = pod.awaited().await?
         {
-            return Ok(KafkaAnswer::NotYet(why));
+            return Ok(KafkaAnswer::NotYet(why.into()));
         }
         let answer = match async { self.prober().await?.ask(question).await }.await {
-            Err(error) if self.is_before_kafka().await => KafkaAnswer::NotYet(error.message),
+            Err(error) if self.is_before_kafka().await => KafkaAnswer::NotYet(Delay::of_attempts(error.message)),
             answer => answer?,
         };
         match (question, answer) {

@@ -345,7 +345,7 @@ impl Leasing for Carried {
 
 fn name_of(dataset: Dataset) -> &'static str {
     match dataset {
-        Dataset::Config => "config",
+        Dataset::Config | Dataset::StreamsState => "config",
         Dataset::Data => "data",
     }
 }

@@ -1,5 +1,6 @@
 //! Packs: a sequence of sealed blobs, followed by a sealed header that lists them.
 
+use kbo_core::flaw::Defect;
 use kbo_core::manifest::Sha256;
 use kbo_disk::hash::{Hasher, Pieces, with_spare_lane};
 
@@ -145,7 +146,7 @@ impl Packing {
 }
 
 /// Reads the header at the end of a pack.
-pub(crate) fn contents(file: &[u8], key: &Key) -> Result<Vec<Blob>, String> {
+pub(crate) fn contents(file: &[u8], key: &Key) -> Result<Vec<Blob>, Defect> {
     let listed = file.split_last_chunk::<4>().and_then(|(rest, length)| {
         let length = u32::from_le_bytes(*length) as usize;
         rest.len().checked_sub(length).map(|at| &rest[at..])
@@ -153,7 +154,7 @@ pub(crate) fn contents(file: &[u8], key: &Key) -> Result<Vec<Blob>, String> {
     let sealed = listed.ok_or("it is cut short")?;
     let list = key.open(sealed).map_err(|error| error.to_string())?;
     let list = list.ok_or("the list of its chunks is damaged")?;
-    parse(&list).ok_or_else(|| "the list of its chunks cannot be read".to_owned())
+    parse(&list).ok_or_else(|| "the list of its chunks cannot be read".into())
 }
 
 #[cfg(test)]

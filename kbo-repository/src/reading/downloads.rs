@@ -39,7 +39,7 @@ pub(crate) struct Downloads {
     state: Mutex<State>,
     /// For decrypted chunks, also those of a folder.
     budget: Budget,
-    convoy: SharedDownloads,
+    downloads: SharedDownloads,
 }
 
 impl Default for Downloads {
@@ -47,7 +47,7 @@ impl Default for Downloads {
         Self {
             state: Mutex::default(),
             budget: Budget::new(PATIENCE),
-            convoy: SharedDownloads::new(LEAD, WAIT),
+            downloads: SharedDownloads::new(LEAD, WAIT),
         }
     }
 }
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
             repository,
             expected,
             reservation: None,
-            member: repository.downloads.convoy.join(),
+            member: repository.downloads.downloads.join(),
         }
     }
 

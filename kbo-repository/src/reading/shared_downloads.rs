@@ -45,7 +45,7 @@ struct Progress {
 
 /// A reader's place in the convoy, until it is dropped.
 pub(crate) struct Member<'a> {
-    convoy: &'a SharedDownloads,
+    downloads: &'a SharedDownloads,
     number: u64,
 }
 
@@ -63,7 +63,7 @@ impl SharedDownloads {
         let mut state = self.state();
         state.arrivals += 1;
         Member {
-            convoy: self,
+            downloads: self,
             number: state.arrivals,
         }
     }
@@ -79,7 +79,7 @@ impl Member<'_> {
         if length < SMALL {
             return;
         }
-        let mut state = self.convoy.state();
+        let mut state = self.downloads.state();
         let others = state.readers.iter().filter(|(number, _)| **number != self.number);
         let leaders = BTreeMap::from_iter(others.filter_map(|(number, other)| {
             let (_, place) = other.trail.iter().rfind(|(known, _)| *known == id)?;
@@ -103,14 +103,14 @@ impl Member<'_> {
                 other.leaders.insert(self.number, (reached, Instant::now()));
             }
         }
-        self.convoy.changed.notify_all();
+        self.downloads.changed.notify_all();
         let begun = Instant::now();
         while is_first
             && let Some(time) = self.delay(&state, place)
-            && let Some(left) = self.convoy.patience.checked_sub(begun.elapsed())
+            && let Some(left) = self.downloads.patience.checked_sub(begun.elapsed())
         {
             state.readers.entry(self.number).or_default().leaders.clear();
-            self.convoy.changed.wait_for(&mut state, time.min(left));
+            self.downloads.changed.wait_for(&mut state, time.min(left));
         }
     }
 
@@ -121,16 +121,16 @@ impl Member<'_> {
             .values()
             .filter_map(|other| other.leaders.get(&self.number));
         followers
-            .filter(|(theirs, _)| theirs + self.convoy.lead < place)
-            .filter_map(|(_, since)| self.convoy.patience.checked_sub(since.elapsed()))
+            .filter(|(theirs, _)| theirs + self.downloads.lead < place)
+            .filter_map(|(_, since)| self.downloads.patience.checked_sub(since.elapsed()))
             .max()
     }
 }
 
 impl Drop for Member<'_> {
     fn drop(&mut self) {
-        self.convoy.state().readers.remove(&self.number);
-        self.convoy.changed.notify_all();
+        self.downloads.state().readers.remove(&self.number);
+        self.downloads.changed.notify_all();
     }
 }
 
@@ -148,11 +148,11 @@ mod tests {
 
     #[test]
     fn a_reader_stays_near_its_follower_until_that_ends() {
-        let convoy = SharedDownloads::new(2 * SMALL, FOREVER);
-        let [first, second] = [convoy.join(), convoy.join()];
+        let downloads = SharedDownloads::new(2 * SMALL, FOREVER);
+        let [first, second] = [downloads.join(), downloads.join()];
         read(&first, [0]);
         read(&second, [0]);
-        let reached = || convoy.state().readers[&first.number].trail.len();
+        let reached = || downloads.state().readers[&first.number].trail.len();
         std::thread::scope(|scope| {
             scope.spawn(|| read(&first, 1..200));
             for chunk in 1..100 {
@@ -169,11 +169,11 @@ mod tests {
 
     #[test]
     fn a_reader_that_is_overtaken_follows_at_once() {
-        let convoy = SharedDownloads::new(2 * SMALL, FOREVER);
-        let [slow, fast] = [convoy.join(), convoy.join()];
+        let downloads = SharedDownloads::new(2 * SMALL, FOREVER);
+        let [slow, fast] = [downloads.join(), downloads.join()];
         read(&slow, [0]);
         read(&fast, [0, 1]);
-        assert!(fast.delay(&convoy.state(), u64::MAX).is_some());
+        assert!(fast.delay(&downloads.state(), u64::MAX).is_some());
     }
 
     #[test]
@@ -182,12 +182,12 @@ mod tests {
             (Duration::from_millis(1), &[0][..]),
             (FOREVER, &[0, 251, 252, 253, 254, 255]),
         ] {
-            let convoy = SharedDownloads::new(SMALL, patience);
-            let [first, second] = [convoy.join(), convoy.join()];
+            let downloads = SharedDownloads::new(SMALL, patience);
+            let [first, second] = [downloads.join(), downloads.join()];
             read(&first, 0..9);
             read(&second, chunks.iter().copied());
             read(&first, 9..99);
-            assert_eq!(first.delay(&convoy.state(), u64::MAX), None);
+            assert_eq!(first.delay(&downloads.state(), u64::MAX), None);
         }
     }
 }

@@ -366,7 +366,7 @@ impl Repository {
         let (found, are_whole) = self.hash_in_lanes(&file, listed.as_deref().unwrap_or_default());
         let why = match &listed {
             _ if found != id => "its content does not match its name",
-            Err(why) => why.as_str(),
+            Err(why) => &why.0,
             Ok(blobs) if are_whole || blobs.iter().all(is_whole) => return Ok(()),
             Ok(_) => "a chunk in it is damaged",
         };

@@ -62,8 +62,8 @@ async fn the_files_of_a_partition_are_read_without_the_rest_of_the_archive() {
             .unwrap();
         assert!(found.0 == expected);
         assert_eq!(unindexed(&*opened).unwrap(), 0);
-        let picture = look(&*opened, &watch).unwrap();
-        let held = picture.topics["orders"].partitions[&0].held.as_ref().unwrap();
+        let contents = look(&*opened, &watch).unwrap();
+        let held = contents.topics["orders"].partitions[&0].held.as_ref().unwrap();
         assert_eq!(held.replica.segments.len(), 2);
         opened
     });

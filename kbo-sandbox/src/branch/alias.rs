@@ -68,7 +68,7 @@ impl Hosts {
                     "the container {other} has the name {} on the network {}",
                     alias.hostname, alias.network
                 );
-                return Err(NodeError::new(NodeErrorKind::Refused, text).hint("choose another --hostname"));
+                return Err(NodeError::new(NodeErrorKind::Declined, text).hint("choose another --hostname"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -145,6 +145,6 @@ impl Hosts {
 }
 
 pub(super) fn taken(port: u16) -> NodeError {
-    NodeError::new(NodeErrorKind::Refused, format!("the port {port} is taken"))
+    NodeError::new(NodeErrorKind::Declined, format!("the port {port} is taken"))
         .hint("choose another --port; `kbo branches` shows whether a branch has it")
 }

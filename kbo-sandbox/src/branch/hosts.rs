@@ -11,7 +11,7 @@ use kbo_archive::topics::Blueprint;
 use kbo_core::manifest::Manifest;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::run::cancel::Cancel;
-use kbo_kafka::client::plain::Plain;
+use kbo_kafka::client::Client;
 use kbo_transport::carriers::docker::Throwaway;
 use kbo_transport::engine_api::containers::BRANCHES_PREFIX;
 use serde::de::DeserializeOwned;
@@ -248,9 +248,9 @@ impl Host {
     }
 
     /// Starts a branch. One that is meant for this machine has answered this process when the call returns.
-    pub async fn start(&mut self, hosts: &Hosts, wish: BranchRequest) -> Result<BranchInfo, NodeError> {
-        let keep = wish.keep;
-        let info = Box::pin(self.start_on_a_port(hosts, wish)).await?;
+    pub async fn start(&mut self, hosts: &Hosts, wanted: BranchRequest) -> Result<BranchInfo, NodeError> {
+        let keep = wanted.keep;
+        let info = Box::pin(self.start_on_a_port(hosts, wanted)).await?;
         if let Err(error) = Box::pin(self.make_reachable(hosts, &info)).await {
             self.ask::<bool>(Order::Release).await?;
             return Err(error);
@@ -279,7 +279,7 @@ impl Host {
                 .flatten()
                 .find(SocketAddr::is_ipv4);
             let why = found.map_or(Some("it has no IPv4 address".to_owned()), |found| {
-                Plain::at(found).greet().err().map(|error| error.why)
+                Client::at(found).ask(|_| Ok(())).err().map(|error| error.to_string())
             })?;
             Some(format!(
                 "the branch has started, but its port {address} does not lead to it from here: {why}"
@@ -293,13 +293,13 @@ impl Host {
     }
 
     /// If no further ports can be had, it waits for a used one to become quiet.
-    async fn start_on_a_port(&mut self, hosts: &Hosts, wish: BranchRequest) -> Result<BranchInfo, NodeError> {
+    async fn start_on_a_port(&mut self, hosts: &Hosts, wanted: BranchRequest) -> Result<BranchInfo, NodeError> {
         let (mut first_miss, mut supplied) = (None, Ok(()));
         loop {
             if supplied.is_ok() {
                 supplied = self.supply(hosts).await;
             }
-            if let Some(info) = self.ask(Order::Start(wish.clone(), self.entrance.clone())).await? {
+            if let Some(info) = self.ask(Order::Start(wanted.clone(), self.entrance.clone())).await? {
                 return Ok(info);
             }
             if first_miss.get_or_insert_with(Instant::now).elapsed() > QUIET * 2 {
@@ -310,7 +310,7 @@ impl Host {
                 let text = format!(
                     "there is no port for the branch: all are taken, or somebody still connects to them{cause}"
                 );
-                return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
+                return Err(NodeError::new(NodeErrorKind::Declined, text).hint(
                     "close the clients of earlier branches, and remove a branch with `kbo branches remove NAME`",
                 ));
             }

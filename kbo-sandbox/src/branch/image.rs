@@ -48,18 +48,18 @@ impl Hosts {
     pub async fn image(
         &self,
         mut host: Host,
-        wish: &ImageRequest<'_>,
+        wanted: &ImageRequest<'_>,
         cancel: &Cancel,
     ) -> Result<(Served, Vec<String>), NodeError> {
         let making = async {
-            let (lets_expire, settings) = (wish.lets_expire, wish.settings.clone());
+            let (lets_expire, settings) = (wanted.lets_expire, wanted.settings.clone());
             let (variables, advertised, warnings): (_, String, _) =
                 host.ask(Order::Export { lets_expire, settings }).await?;
             let image = self
-                .commit(&host.line.container, wish.base, variables, &advertised)
+                .commit(&host.line.container, wanted.base, variables, &advertised)
                 .await?;
-            let served = self.try_out(&mut host, &image, &advertised, wish.patience).await?;
-            self.tag(&image, wish.tag).await.map(|()| (served, warnings))
+            let served = self.try_out(&mut host, &image, &advertised, wanted.patience).await?;
+            self.tag(&image, wanted.tag).await.map(|()| (served, warnings))
         };
         let made = tokio::select! {
             made = making => made,
@@ -126,7 +126,7 @@ impl Hosts {
             return Ok(());
         }
         let text = format!("there is an image {tag} already, which kbo has not made");
-        Err(NodeError::new(NodeErrorKind::Refused, text).hint("choose another --tag"))
+        Err(NodeError::new(NodeErrorKind::Declined, text).hint("choose another --tag"))
     }
 
     /// Returns the id of the new image, which has a temporary tag.
@@ -197,12 +197,12 @@ impl Hosts {
         self.engine.run(&name, body).await?;
         let begun = Instant::now();
         let why = loop {
-            match host.ask::<Result<Served, String>>(Order::Prove).await? {
+            match host.ask::<Result<Served, NodeError>>(Order::Prove).await? {
                 Ok(served) => return Ok(served),
                 Err(_) if !self.engine.inspect(&name).await?.as_ref().is_some_and(is_running) => {
                     break "it has ended".to_owned();
                 }
-                Err(why) if begun.elapsed() > patience => break why,
+                Err(why) if begun.elapsed() > patience => break why.message,
                 Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
             }
         };

@@ -47,7 +47,7 @@ impl Network {
         let found = found.map_err(|error| engine.error(&format!("find the network {name}"), &error).hint(hint))?;
         if matches!(found.driver.as_deref(), Some("host" | "null")) {
             let text = format!("a container gets no address of its own on the network {name}");
-            return Err(NodeError::new(NodeErrorKind::Refused, text).hint(hint));
+            return Err(NodeError::new(NodeErrorKind::Declined, text).hint(hint));
         }
         Ok(found.id.unwrap_or_else(|| name.clone()))
     }
@@ -104,7 +104,8 @@ impl Network {
         };
         let address = address(host).ok_or_else(|| {
             let text = format!("the container of the branches has no IPv4 address on the network {name}");
-            NodeError::new(NodeErrorKind::Refused, text).hint("if it was disconnected, run `kbo branches remove --all`")
+            NodeError::new(NodeErrorKind::Declined, text)
+                .hint("if it was disconnected, run `kbo branches remove --all`")
         })?;
         Ok(HostAddress {
             address,

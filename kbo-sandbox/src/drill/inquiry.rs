@@ -13,7 +13,7 @@ use kbo_core::ports::node::NodeError;
 use kbo_core::rehearsal::{ArchivedReplica, Batches, Judge, Rehearsal};
 use kbo_core::run::report::chain;
 use kbo_core::text::some_of;
-use kbo_kafka::client::plain::{Plain, Unanswered};
+use kbo_kafka::client::{Client, ClientError, patiently};
 
 use super::setup::Member;
 use super::{ROOT, Subject, logs, unpacked};
@@ -118,12 +118,12 @@ impl Inquiry {
     pub(super) fn run(mut self, progress: Progress<'_>) -> Result<Rehearsal, NodeError> {
         let (begun, mut rehearsal) = (Instant::now(), Rehearsal::default());
         let brokers = self.members.iter().filter(|member| member.is_broker());
-        let mut brokers: BTreeMap<i32, Plain> = brokers.map(|member| (member.id, Plain::at(member.address))).collect();
+        let brokers: BTreeMap<i32, Client> = brokers.map(|member| (member.id, Client::at(member.address))).collect();
         let failures = self.operational(&brokers, progress)?;
         let mut unjudged = vec![];
         if failures.is_empty() {
             rehearsal.operational_seconds = Some(begun.elapsed().as_secs_f64());
-            let found = self.read_partitions(&mut brokers, &mut rehearsal, progress)?;
+            let found = self.read_partitions(&brokers, &mut rehearsal, progress)?;
             let expired: BTreeSet<String> = self
                 .members
                 .iter()
@@ -136,7 +136,7 @@ impl Inquiry {
                     self.findings.push(finding);
                 }
             }
-            let found = self.read_groups(&mut brokers, &mut rehearsal, progress)?;
+            let found = self.read_groups(&brokers, &mut rehearsal, progress)?;
             self.findings.extend(found);
         }
         let ended = if failures.is_empty() { self.ended()? } else { failures };
@@ -163,25 +163,23 @@ impl Inquiry {
         ended.filter_map(Result::transpose).collect()
     }
 
-    /// Repeats a request as long as waiting may help. Once `patience` has run out it is zero, so that a stuck cluster costs it only once.
-    fn patiently<T>(
+    /// Repeats a request while all nodes run. Once `patience` has run out it is zero, so that a stuck cluster costs it only once.
+    fn retried<T>(
         &self,
         patience: &mut Duration,
         progress: Progress<'_>,
-        mut request: impl FnMut() -> Result<T, Unanswered>,
-    ) -> Result<Result<T, String>, NodeError> {
-        let begun = Instant::now();
-        loop {
-            match request() {
-                Err(error) if error.may_pass && begun.elapsed() < *patience && self.ended()?.is_empty() => {}
-                Err(error) if error.may_pass => {
-                    *patience = Duration::ZERO;
-                    return Ok(Err(error.why));
-                }
-                answer => return Ok(answer.map_err(|error| error.why)),
-            }
+        request: impl FnMut() -> Result<T, ClientError>,
+    ) -> Result<Result<T, ClientError>, NodeError> {
+        let mut ended = Ok(vec![]);
+        let goes_on = || {
             progress(0);
-            std::thread::sleep(PAUSE);
+            ended = self.ended();
+            ended.as_ref().is_ok_and(Vec::is_empty)
+        };
+        let answer = patiently(*patience, goes_on, request);
+        if answer.as_ref().is_err_and(ClientError::may_pass) {
+            *patience = Duration::ZERO;
         }
+        ended.map(|_| answer)
     }
 }

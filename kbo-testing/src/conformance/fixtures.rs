@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kbo_core::ids::RunId;
+use kbo_core::inventory::Dataset;
+use kbo_core::ports::node::*;
 
 use super::{Harness, Ports};
 use crate::packing::{MARKER, sha256};
 use crate::state::Files;
 use crate::stream::{BytesSource, CollectSink};
-use kbo_core::ids::RunId;
-use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::*;
 
 pub(super) const BOTH: [Dataset; 2] = [Dataset::Config, Dataset::Data];
 
@@ -27,7 +27,9 @@ pub(super) fn files(entries: &[(&str, &[u8])]) -> Files {
 
 pub(super) fn old(dataset: Dataset) -> Files {
     match dataset {
-        Dataset::Config => files(&[("server.properties", b"node.id=1\n"), ("ssl/ca.pem", b"old ca\n")]),
+        Dataset::Config | Dataset::StreamsState => {
+            files(&[("server.properties", b"node.id=1\n"), ("ssl/ca.pem", b"old ca\n")])
+        }
         Dataset::Data => files(&[
             (
                 "meta.properties",
@@ -47,7 +49,7 @@ pub(super) fn old(dataset: Dataset) -> Files {
 pub(super) fn new(dataset: Dataset) -> Files {
     let mut files = old(dataset);
     match dataset {
-        Dataset::Config => {
+        Dataset::Config | Dataset::StreamsState => {
             files.insert(
                 "server.properties".to_owned(),
                 b"node.id=1\nbackground.threads=3\n".to_vec(),

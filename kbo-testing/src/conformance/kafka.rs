@@ -1,9 +1,10 @@
 //! Listeners and what they show; a Kafka that does not answer.
 
-use super::Harness;
-use super::fixtures::*;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::*;
+
+use super::Harness;
+use super::fixtures::*;
 
 pub(super) async fn listeners_are_told_whether_or_not_they_answer(harness: &dyn Harness) {
     let node = fresh(harness).await;
@@ -54,7 +55,7 @@ pub(super) async fn a_kafka_that_is_down_is_not_ready_yet(harness: &dyn Harness)
         .await;
     stop(&node, &run(26)).await;
     match node.kafka.kafka(KafkaQuestion::Alive).await {
-        Ok(KafkaAnswer::NotYet(why)) => assert!(!why.is_empty(), "it says what it waits for"),
+        Ok(KafkaAnswer::NotYet(why)) => assert!(!why.to_string().is_empty(), "it says what it waits for"),
         other => panic!("a Kafka that is down answers {other:?}"),
     }
     node.container.start().await.expect("a start");

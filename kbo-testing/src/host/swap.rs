@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::{NodeError, SwapOutcome, SwapRequest};
-use kbo_core::restore::streams::STATE;
 
 use super::{FakeHost, state, work};
 use crate::Work;
@@ -15,8 +14,9 @@ impl FakeHost {
     pub(super) fn begin_swap(&self, request: &SwapRequest) -> Result<SwapOutcome, NodeError> {
         let mut world = self.world();
         let node = self.node(&mut world);
-        if node.streams.is_some() && request.datasets.contains(&STATE) && !node.is_swapped(&request.run) {
-            work(node, &request.run).staged.insert(STATE, vec![]);
+        if node.streams.is_some() && request.datasets.contains(&Dataset::StreamsState) && !node.is_swapped(&request.run)
+        {
+            work(node, &request.run).staged.insert(Dataset::StreamsState, vec![]);
         }
         let empty = Work::default();
         let folder = node.work.get(&request.run).unwrap_or(&empty);

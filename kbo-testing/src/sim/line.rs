@@ -14,7 +14,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::shelf::MemoryLeaseStore;
+use super::lease_store::MemoryLeaseStore;
 use super::stage::Stage;
 use crate::FakeHost;
 
@@ -181,9 +181,9 @@ async fn serve(
     opened: oneshot::Sender<Result<(), NodeError>>,
 ) {
     let clock = Arc::new(stage.clock());
-    let shelf = MemoryLeaseStore::new(stage.board(&node), stage.cluster.clone(), node.clone());
+    let lease_store = MemoryLeaseStore::new(stage.board(&node), stage.cluster.clone(), node.clone());
     let holder = stage.new_holder();
-    let leases = Leases::new(Box::new(shelf), holder.clone(), clock.clone());
+    let leases = Leases::new(Box::new(lease_store), holder.clone(), clock.clone());
     let host = stage.host(&node, holder);
     let alone = Arc::clone(&host.alone);
     let mut agent = Agent::new(host, leases, standing, AgentTimes::default(), clock);

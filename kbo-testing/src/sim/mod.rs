@@ -59,6 +59,7 @@ mod deploying;
 mod draws;
 mod executor;
 mod invariants;
+mod lease_store;
 mod line;
 mod link;
 mod play;
@@ -67,16 +68,15 @@ mod scenario;
 #[cfg(feature = "planted")]
 mod search;
 mod served;
-mod shelf;
 mod stack;
 mod stage;
 mod topic;
 mod window;
 mod wipe;
 
+pub(crate) use lease_store::Seat;
 pub use play::{Played, breaks, play, shrink};
 pub use scenario::{Act, Beside, Fault, FaultKind, Job, Scenario, StoreFault, When, Who};
 #[cfg(feature = "planted")]
 pub use search::{FailingSeed, recorded_seed, search};
-pub(crate) use shelf::Seat;
 pub use topic::{Mishap, SingleTopic};

@@ -77,7 +77,7 @@ fn at(offset: i64) -> Vec<Committed> {
     }]
 }
 
-fn picture(id: &str, shape: &Shape, source: &str, offset: i64) -> ClusterContents {
+fn contents(id: &str, shape: &Shape, source: &str, offset: i64) -> ClusterContents {
     let partition = |(partition, brokers): (i32, &Vec<i32>)| {
         let assigned = Assigned {
             replicas: brokers.clone(),
@@ -140,7 +140,7 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
         .iter()
         .find(|archive| archive.dataset == Dataset::Data)?;
     let (mut then, is_cut) = (
-        picture(ID, &shape_in_backup(cluster), &archive.name, 1),
+        contents(ID, &shape_in_backup(cluster), &archive.name, 1),
         is_cut(today.as_ref()),
     );
     for partition in then.topics.get_mut(TOPIC)?.partitions.values_mut().filter(|_| is_cut) {
@@ -153,7 +153,7 @@ pub(super) fn request(cluster: &FakeCluster, manifest: &Manifest) -> Option<Topi
         manifest: manifest.clone(),
         then,
         today: today
-            .map(|today| picture(&today.id, &today.shape, "", if is_cut { BEYOND } else { OUTDATED }))
+            .map(|today| contents(&today.id, &today.shape, "", if is_cut { BEYOND } else { OUTDATED }))
             .unwrap_or_default(),
         topics: vec![TOPIC.to_owned()],
         groups,

@@ -26,7 +26,7 @@ pub(super) struct Connection {
     inbox: Inbox,
     outbox: Outbox,
     tasks: [AbortHandle; 2],
-    complaints: Arc<dyn Fn() -> String + Send + Sync>,
+    stderr_tail: Arc<dyn Fn() -> String + Send + Sync>,
     /// Resources of the carrier that must live as long as the connection. The mutex only makes the type `Sync`, as
     /// futures require.
     _guard: Mutex<Box<dyn Any + Send>>,
@@ -66,14 +66,14 @@ impl Connection {
         let AgentPipe {
             mut reader,
             writer,
-            complaints,
+            stderr_tail,
             paths,
             engine_paths,
             engine_socket,
             guard,
         } = carrier.open().await?;
         let place = format!("{} ({})", spec.node, carrier.describe());
-        greet(&mut reader, &place, &complaints, limits.hello).await?;
+        greet(&mut reader, &place, &stderr_tail, limits.hello).await?;
 
         let (inbox, reading) = spawn_reader(reader, limits.silence);
         let (outbox, writing) = spawn_writer(writer, limits.ping, Frame::Ping);
@@ -81,7 +81,7 @@ impl Connection {
             inbox,
             outbox,
             tasks: [reading.abort_handle(), writing.abort_handle()],
-            complaints,
+            stderr_tail,
             _guard: Mutex::new(guard),
         };
         let mut spec = spec.seen_from(&paths, engine_socket.as_deref());
@@ -144,14 +144,14 @@ impl Connection {
 
     /// Appends the agent's standard error to `text`.
     pub(super) async fn with_complaints(&self, text: String) -> String {
-        with_complaints(text, &self.complaints).await
+        with_complaints(text, &self.stderr_tail).await
     }
 }
 
-async fn with_complaints(text: String, complaints: &Arc<dyn Fn() -> String + Send + Sync>) -> String {
+async fn with_complaints(text: String, stderr_tail: &Arc<dyn Fn() -> String + Send + Sync>) -> String {
     // Standard error uses a separate channel and may arrive slightly later than the end of the output.
     sleep(Duration::from_millis(200)).await;
-    match complaints().trim() {
+    match stderr_tail().trim() {
         "" => text,
         said => format!("{text}; stderr: {said}"),
     }
@@ -181,7 +181,7 @@ fn hello(frame: Frame) -> Result<Hello, ProtoError> {
 async fn greet<R: AsyncRead + Unpin>(
     reader: &mut R,
     place: &str,
-    complaints: &Arc<dyn Fn() -> String + Send + Sync>,
+    stderr_tail: &Arc<dyn Fn() -> String + Send + Sync>,
     patience: Duration,
 ) -> Result<(), NodeError> {
     let mut seen = Vec::new();
@@ -203,7 +203,7 @@ async fn greet<R: AsyncRead + Unpin>(
     };
     let agent = |text| NodeError::new(NodeErrorKind::Agent, text);
     if MAGIC.starts_with(&seen) {
-        return Err(agent(with_complaints(ended, complaints).await));
+        return Err(agent(with_complaints(ended, stderr_tail).await));
     }
     // Read what else has already arrived, to show a line or two.
     let rest = async {
@@ -225,6 +225,6 @@ async fn greet<R: AsyncRead + Unpin>(
         "the answer from {place} is not from an agent; it starts with: {}",
         shown.trim()
     );
-    Err(agent(with_complaints(text, complaints).await)
+    Err(agent(with_complaints(text, stderr_tail).await)
         .hint("does the login print text, for example in .bashrc or in a forced command? It must print nothing when kbo runs a command"))
 }

@@ -69,7 +69,7 @@ pub struct AgentPipe {
     /// The agent's standard input. The agent sees end of file when this is dropped or shut down.
     pub writer: Box<dyn AsyncWrite + Send + Unpin>,
     /// Returns the last output of the agent on standard error, for the error message if the agent dies.
-    pub complaints: Arc<dyn Fn() -> String + Send + Sync>,
+    pub stderr_tail: Arc<dyn Fn() -> String + Send + Sync>,
     /// Directories that the agent sees under a different path than the configured one: (configured, actual).
     pub paths: Vec<(String, String)>,
     /// Directories that have a different path on the engine's machine than for the agent: (agent's path, engine's
@@ -86,13 +86,13 @@ impl AgentPipe {
     pub fn new(
         reader: impl AsyncRead + Send + Unpin + 'static,
         writer: impl AsyncWrite + Send + Unpin + 'static,
-        complaints: &stderr_tail::StderrTail,
+        stderr_tail: &stderr_tail::StderrTail,
         guard: impl Any + Send,
     ) -> Self {
         Self {
             reader: Box::new(reader),
             writer: Box::new(writer),
-            complaints: complaints.reader(),
+            stderr_tail: stderr_tail.reader(),
             paths: vec![],
             engine_paths: vec![],
             engine_socket: None,

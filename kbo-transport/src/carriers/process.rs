@@ -81,12 +81,12 @@ impl Carrier for ChildCarrier {
 
 /// Reads standard error to its end, so that the agent never blocks on a full pipe. Returns its last output.
 pub(super) fn keep_last<R: AsyncRead + Send + Unpin + 'static>(mut stderr: R) -> StderrTail {
-    let complaints = StderrTail::default();
-    let reader = complaints.clone();
+    let stderr_tail = StderrTail::default();
+    let reader = stderr_tail.clone();
     tokio::spawn(async move {
         let mut buffer = [0; 1024];
         while let Ok(length @ 1..) = stderr.read(&mut buffer).await {
-            complaints.push(&buffer[..length]);
+            stderr_tail.push(&buffer[..length]);
         }
     });
     reader

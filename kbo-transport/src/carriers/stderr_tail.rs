@@ -47,8 +47,8 @@ impl StderrTail {
 
     /// Returns [`Self::text`] as a function, for [`crate::carriers::AgentPipe`].
     pub(crate) fn reader(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
-        let complaints = self.clone();
-        Arc::new(move || complaints.text())
+        let stderr_tail = self.clone();
+        Arc::new(move || stderr_tail.text())
     }
 }
 
@@ -67,21 +67,21 @@ mod tests {
 
     #[test]
     fn only_the_end_is_kept() {
-        let complaints = StderrTail::default();
+        let stderr_tail = StderrTail::default();
         for n in 0..10_000 {
-            complaints.push(format!("line {n}\n").as_bytes());
+            stderr_tail.push(format!("line {n}\n").as_bytes());
         }
-        complaints.push(&vec![b'x'; 3 * KEPT]);
-        complaints.push(b"\nthe end");
-        assert!(complaints.text().ends_with("the end"));
-        assert!(complaints.text().len() <= KEPT);
+        stderr_tail.push(&vec![b'x'; 3 * KEPT]);
+        stderr_tail.push(b"\nthe end");
+        assert!(stderr_tail.text().ends_with("the end"));
+        assert!(stderr_tail.text().len() <= KEPT);
     }
 
     #[test]
     fn escape_sequences_do_not_reach_a_terminal() {
-        let complaints = StderrTail::default();
-        complaints.push(b"bad\x1b[2J\x07");
-        complaints.remark("status 1");
-        assert_eq!(complaints.text(), "bad[2J\nstatus 1");
+        let stderr_tail = StderrTail::default();
+        stderr_tail.push(b"bad\x1b[2J\x07");
+        stderr_tail.remark("status 1");
+        assert_eq!(stderr_tail.text(), "bad[2J\nstatus 1");
     }
 }

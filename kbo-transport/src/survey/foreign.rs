@@ -1,11 +1,9 @@
 //! Recognises brokers that speak Kafka's protocol, and do not keep their data as Kafka with KRaft does.
 
-use kbo_kafka::settings::config::{TO_KRAFT, WITH_ZOOKEEPER};
+use kbo_kafka::settings::config::TO_KRAFT;
 
-use super::Ignored;
 use super::judge::InspectedContainer;
-
-const NOT_KAFKA: &str = "and kbo needs Apache Kafka with KRaft";
+use super::{Ignored, NoNode, OtherBroker};
 
 /// What their images or programs are called, and their names.
 const BROKERS: [(&str, &str); 6] = [
@@ -21,7 +19,7 @@ const BROKERS: [(&str, &str); 6] = [
 const TOOLS: [&str; 5] = ["console", "connect", "operator", "manager", "exporter"];
 
 /// Why a container is no node, if it runs another broker.
-pub(super) fn other_broker(seen: &InspectedContainer) -> Option<String> {
+pub(super) fn other_broker(seen: &InspectedContainer) -> Option<NoNode> {
     fn base(path: &str) -> &str {
         path.rsplit('/').next().unwrap_or(path)
     }
@@ -44,16 +42,18 @@ pub(super) fn other_broker(seen: &InspectedContainer) -> Option<String> {
     let (_, broker) = BROKERS
         .iter()
         .find(|(sign, _)| names.iter().any(|name| name.starts_with(sign)))?;
-    Some(format!("it runs {broker}, {NOT_KAFKA}"))
+    Some(NoNode {
+        why: format!("it runs {broker}, and kbo needs Apache Kafka with KRaft"),
+        broker: Some(OtherBroker::NotKafka),
+    })
 }
 
 impl Ignored {
     /// What to do, if it is a broker with which kbo does not work.
     pub fn remedy(&self) -> Option<&'static str> {
-        let other = "`kbo capture` saves its records for tests; use its own tools for backups, or replace it by the image apache/kafka";
-        let remedies = [(WITH_ZOOKEEPER, TO_KRAFT), (NOT_KAFKA, other)];
-        remedies
-            .into_iter()
-            .find_map(|(why, remedy)| self.why.ends_with(why).then_some(remedy))
+        self.broker.map(|broker| match broker {
+            OtherBroker::WithZooKeeper => TO_KRAFT,
+            OtherBroker::NotKafka => "`kbo capture` saves its records for tests; use its own tools for backups, or replace it by the image apache/kafka",
+        })
     }
 }

@@ -13,7 +13,7 @@ use kbo_kafka::settings::sources::EffectiveConfig;
 use kbo_kafka::settings::surroundings::{EngineFiles, Surroundings};
 
 use super::foreign::other_broker;
-use super::{Ignored, Place, Surveyed};
+use super::{NoNode, OtherBroker, Place, Surveyed};
 
 /// A container as described by the engine. The environment may contain secrets, so only roles, ids and paths are taken
 /// from it.
@@ -90,14 +90,6 @@ impl InspectedContainer {
     }
 }
 
-pub(super) fn ignored(seen: &InspectedContainer, why: impl Into<String>) -> Ignored {
-    Ignored {
-        container: seen.name.clone(),
-        image: seen.image.clone(),
-        why: why.into(),
-    }
-}
-
 /// Determines how the container starts Kafka's server, and the evidence for it. The error tells why it is not Kafka.
 fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'static str, Launch, Process), String> {
     if seen.name.starts_with("kbo-helper-") {
@@ -157,7 +149,7 @@ fn suspicion(seen: &InspectedContainer, around: &Surroundings) -> Result<(&'stat
 
 /// Derives the node's settings, or the reason why the container is not a node. Files that `lent` lacks are noted there
 /// and treated as missing.
-pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, String> {
+pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, NoNode> {
     let is_machine = seen.is_machine;
     let around = Surroundings {
         config_dir: None,
@@ -165,7 +157,8 @@ pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, S
         locate: Arc::new(move |path| is_machine.then(|| path.into())),
         lent: lent.clone(),
     };
-    let (evidence, launch, process) = suspicion(seen, &around).map_err(|why| other_broker(seen).unwrap_or(why))?;
+    let (evidence, launch, process) =
+        suspicion(seen, &around).map_err(|why| other_broker(seen).unwrap_or(why.into()))?;
     let told = EffectiveConfig::read(&around, &process).map_err(|error| error.message)?;
     let running = seen.running(&around);
     let is_running_kafka = running.is_some();
@@ -176,9 +169,13 @@ pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, S
     let told = running.unwrap_or(told);
     let needs_zookeeper = told.get("process.roles").is_none() && told.get("zookeeper.connect").is_some();
     if needs_zookeeper {
-        return Err(format!("it {WITH_ZOOKEEPER}"));
+        return Err(NoNode {
+            why: format!("it {WITH_ZOOKEEPER}"),
+            broker: Some(OtherBroker::WithZooKeeper),
+        });
     }
-    let (role, roles) = role(&told, path.as_deref(), &launch).map_err(|why| other_broker(seen).unwrap_or(why))?;
+    let (role, roles) =
+        role(&told, path.as_deref(), &launch).map_err(|why| other_broker(seen).unwrap_or(why.into()))?;
     // A file from the image itself counts only if the image's own script would start a node with it.
     let is_meant = path
         .as_ref()
@@ -189,7 +186,9 @@ pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, S
         && !is_running_kafka
     {
         return Err(
-            "no process.roles in its environment or in a properties file of its own: not a KRaft node".to_owned(),
+            "no process.roles in its environment or in a properties file of its own: not a KRaft node"
+                .to_owned()
+                .into(),
         );
     }
     let mut warnings = vec![];

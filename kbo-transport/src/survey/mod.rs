@@ -118,6 +118,43 @@ pub struct Ignored {
     pub image: String,
     /// Why it was left out.
     pub why: String,
+    /// Set if it is a broker with which kbo does not work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broker: Option<OtherBroker>,
+}
+
+/// A broker that is no node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OtherBroker {
+    WithZooKeeper,
+    NotKafka,
+}
+
+/// Why a container or a process is no node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
+pub struct NoNode {
+    why: String,
+    broker: Option<OtherBroker>,
+}
+
+impl From<String> for NoNode {
+    fn from(why: String) -> Self {
+        Self { why, broker: None }
+    }
+}
+
+impl NoNode {
+    pub fn of(self, container: String, image: String) -> Ignored {
+        let Self { why, broker } = self;
+        Ignored {
+            container,
+            image,
+            why,
+            broker,
+        }
+    }
 }
 
 /// Surveys an engine (`unix:///path` or `tcp://host:port`).
@@ -151,7 +188,7 @@ pub async fn of_started(host: &str, is_wanted: impl Fn(&str) -> bool, starting: 
         }
         match node(&docker, &mut seen, starting).await {
             Ok(node) => survey.nodes.push(node),
-            Err(why) => survey.ignored.push(judge::ignored(&seen, why)),
+            Err(why) => survey.ignored.push(why.of(seen.name.clone(), seen.image.clone())),
         }
     }
     judge::keep_apart(&mut survey.nodes);
@@ -161,7 +198,7 @@ pub async fn of_started(host: &str, is_wanted: impl Fn(&str) -> bool, starting: 
 }
 
 /// Judges a container. Until its start script has run Kafka, log dirs without a `meta.properties` are a guess, so this waits for Kafka.
-async fn node(docker: &Docker, seen: &mut InspectedContainer, starting: Duration) -> Result<Surveyed, String> {
+async fn node(docker: &Docker, seen: &mut InspectedContainer, starting: Duration) -> Result<Surveyed, NoNode> {
     let age = seen
         .started
         .map(|at| Timestamp::now().duration_since(at).unsigned_abs());

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::judge::{self, InspectedContainer, InspectedMount};
-use super::{Ignored, LOOKS, STARTING, Survey, Surveyed};
+use super::{LOOKS, NoNode, STARTING, Survey, Surveyed};
 use crate::engine_api::containers::environment;
 use crate::kubernetes::{Kubectl, PodObject, items, release_command, text};
 
@@ -34,11 +34,10 @@ pub async fn of_namespace(kubectl: &Kubectl) -> Result<(Survey, Option<Timestamp
                 }
                 Err(why) => {
                     is_early |= is_starting(pod);
-                    survey.ignored.push(Ignored {
-                        container: pod.name().to_owned(),
-                        image: String::from_iter(suspects(pod).next().map(|one| text(&one["image"]))),
-                        why,
-                    });
+                    survey.ignored.push(why.of(
+                        pod.name().to_owned(),
+                        String::from_iter(suspects(pod).next().map(|one| text(&one["image"]))),
+                    ));
                 }
             }
         }
@@ -69,34 +68,34 @@ fn is_starting(pod: &PodObject) -> bool {
 }
 
 /// The node in a pod, or why it has none.
-async fn node(kubectl: &Kubectl, pod: &PodObject) -> Result<Surveyed, String> {
+async fn node(kubectl: &Kubectl, pod: &PodObject) -> Result<Surveyed, NoNode> {
     if pod.is_held() {
         let release = release_command(&kubectl.options(), pod.name());
-        return Err(format!(
-            "kbo's finalizer holds it down; if its namespace is being deleted, release it: {release}"
-        ));
+        return Err(
+            format!("kbo's finalizer holds it down; if its namespace is being deleted, release it: {release}").into(),
+        );
     }
     if let Some(("ReplicaSet", _)) = pod.owner() {
-        return Err("it belongs to a Deployment, and kbo needs the lasting names of a StatefulSet; `kbo capture` saves its records for tests".to_owned());
+        return Err("it belongs to a Deployment, and kbo needs the lasting names of a StatefulSet; `kbo capture` saves its records for tests".to_owned().into());
     }
-    let mut why = "it mounts no PersistentVolumeClaim, so no other pod can reach its files".to_owned();
+    let mut why = NoNode::from("it mounts no PersistentVolumeClaim, so no other pod can reach its files".to_owned());
     for container in Vec::from_iter(suspects(pod).filter(|one| has_claim(pod, one))) {
         why = match pod.runs(text(&container["name"])) {
-            false => "it does not run".to_owned(),
+            false => "it does not run".to_owned().into(),
             true => match examine(kubectl, pod, container).await {
                 Ok(Ok(node)) => return Ok(node),
                 Ok(Err(why)) => why,
-                Err(error) => error.message,
+                Err(error) => error.message.into(),
             },
         };
     }
     Err(why)
 }
 
-async fn examine(kubectl: &Kubectl, pod: &PodObject, container: &Value) -> Result<Result<Surveyed, String>, NodeError> {
+async fn examine(kubectl: &Kubectl, pod: &PodObject, container: &Value) -> Result<Result<Surveyed, NoNode>, NodeError> {
     let mut shell = kubectl.shell(pod.name(), text(&container["name"])).await?;
     let Some(server) = shell.server().await? else {
-        return Ok(Err("Kafka's server is not among its processes".to_owned()));
+        return Ok(Err("Kafka's server is not among its processes".to_owned().into()));
     };
     let claimed = items(&container["volumeMounts"]).filter(|mount| pod.claim(mount).is_some());
     let paths = claimed.map(|mount| text(&mount["mountPath"]).to_owned());

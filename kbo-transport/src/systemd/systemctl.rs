@@ -36,7 +36,7 @@ impl Systemctl {
         self.user.map_or("", |_| " --user")
     }
 
-    pub async fn call(&self, arguments: &[&str], limit: Duration) -> Result<String, String> {
+    pub async fn call(&self, arguments: &[&str], limit: Duration) -> Result<String, CommandError> {
         output(self.command("systemctl").args(arguments), limit).await
     }
 
@@ -57,20 +57,32 @@ impl Systemctl {
 }
 
 /// Runs a command, and returns what it prints, or why it has failed.
-pub async fn output(command: &mut Command, limit: Duration) -> Result<String, String> {
+pub async fn output(command: &mut Command, limit: Duration) -> Result<String, CommandError> {
     command
         .envs([("LC_ALL", "C"), ("TZ", "UTC"), ("SYSTEMD_PAGER", "")])
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = match tokio::time::timeout(limit, command.output()).await {
-        Ok(output) => output.map_err(|error| error.to_string())?,
-        Err(_) => return Err(format!("no answer in {} s", limit.as_secs())),
+        Ok(output) => output?,
+        Err(_) => return Err(CommandError::Silent(limit)),
     };
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
         let said: String = said.trim().chars().filter(|c| !c.is_control()).take(500).collect();
-        return Err(format!("{}: {said}", output.status));
+        return Err(CommandError::Failed(output.status, said));
     }
     let shown = &output.stdout[..output.stdout.len().min(MOST)];
     Ok(String::from_utf8_lossy(shown).into_owned())
+}
+
+/// Why a program has given no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error(transparent)]
+    Unstarted(#[from] std::io::Error),
+    #[error("no answer in {} s", .0.as_secs())]
+    Silent(Duration),
+    /// With what it has printed on stderr.
+    #[error("{0}: {1}")]
+    Failed(std::process::ExitStatus, String),
 }

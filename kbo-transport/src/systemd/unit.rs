@@ -37,7 +37,7 @@ impl Systemctl {
                 Ok("ActiveState=deactivating") if Instant::now() < until => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                 }
-                shown => return shown == Ok("ActiveState=activating"),
+                shown => return shown.ok() == Some("ActiveState=activating"),
             }
         }
     }

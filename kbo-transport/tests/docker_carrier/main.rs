@@ -82,7 +82,7 @@ async fn the_helper_sees_the_volume_its_neighbourhood_and_the_engine() {
         seen,
         "uid 0\ncontent kafka\nlinked\nengine\n",
         "{}",
-        (pipe.complaints)()
+        (pipe.stderr_tail)()
     );
 }
 
@@ -92,7 +92,7 @@ async fn what_a_helper_that_freezes_leaves_behind_outlives_it() {
     let mut settings = node.settings(&["outlive"]);
     settings.freezes = true;
     let mut pipe = DockerCarrier::new(settings).open().await.unwrap();
-    assert_eq!(all(&mut pipe).await, "", "{}", (pipe.complaints)());
+    assert_eq!(all(&mut pipe).await, "", "{}", (pipe.stderr_tail)());
     drop(pipe);
     assert!(node.no_helper_within(Duration::from_secs(20)).await);
     let begun = Instant::now();
@@ -142,10 +142,10 @@ async fn complaints_and_status_come_back() {
     let Some(node) = Node::start() else { return };
     let mut pipe = node.carrier(&["fail"]).open().await.unwrap();
     assert_eq!(all(&mut pipe).await, "");
-    assert_eq!((pipe.complaints)(), "this cannot be done\n(ended with status 3)");
+    assert_eq!((pipe.stderr_tail)(), "this cannot be done\n(ended with status 3)");
     let mut pipe = node.carrier(&["flood"]).open().await.unwrap();
     assert_eq!(all(&mut pipe).await, "done\n");
-    assert!((pipe.complaints)().len() <= 4096);
+    assert!((pipe.stderr_tail)().len() <= 4096);
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn what_is_not_there_is_named_with_a_hint() {
         Err(error) => assert_eq!(error.kind, NodeErrorKind::Engine),
         Ok(mut pipe) => {
             assert_eq!(all(&mut pipe).await, "");
-            assert!((pipe.complaints)().contains("kbo-agent"), "{}", (pipe.complaints)());
+            assert!((pipe.stderr_tail)().contains("kbo-agent"), "{}", (pipe.stderr_tail)());
         }
     }
     assert!(
@@ -295,7 +295,7 @@ async fn a_dynamic_program_runs_on_its_own_libraries_in_an_image_with_or_without
         assert!(
             maps.contains("/kbo-agent.lib/libc.so.6"),
             "{maps}{}",
-            (pipe.complaints)()
+            (pipe.stderr_tail)()
         );
     }
 }

@@ -46,7 +46,7 @@ async fn one_login_installs_the_agent_and_carries_its_bytes_with_aes() {
     );
     let mut pipe = sshd.carrier(&["fail"]).open().await.unwrap();
     assert!(read_all(&mut pipe).await.unwrap().is_empty());
-    assert!((pipe.complaints)().ends_with("this cannot be done\n(ended with status 3)"));
+    assert!((pipe.stderr_tail)().ends_with("this cannot be done\n(ended with status 3)"));
 }
 
 #[tokio::test]

@@ -33,7 +33,7 @@ pub(crate) async fn echoes(carrier: &SshCarrier) {
     let mut pipe = carrier.open().await.unwrap();
     pipe.writer.write_all(b"hello").await.unwrap();
     pipe.writer.shutdown().await.unwrap();
-    assert_eq!(read_all(&mut pipe).await.unwrap(), b"hello", "{}", (pipe.complaints)());
+    assert_eq!(read_all(&mut pipe).await.unwrap(), b"hello", "{}", (pipe.stderr_tail)());
 }
 
 #[tokio::test]

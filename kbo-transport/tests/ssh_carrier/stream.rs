@@ -59,7 +59,7 @@ pub(crate) async fn there_and_back(pipe: AgentPipe, blocks: usize) {
     let AgentPipe {
         mut reader,
         mut writer,
-        complaints,
+        stderr_tail,
         guard,
         ..
     } = pipe;
@@ -67,7 +67,7 @@ pub(crate) async fn there_and_back(pipe: AgentPipe, blocks: usize) {
     let sending = tokio::spawn(async move { send(&mut *writer, &block, blocks).await });
     let (received, total) = timeout(LONG, receive(&mut *reader))
         .await
-        .unwrap_or_else(|_| panic!("{}", complaints()));
+        .unwrap_or_else(|_| panic!("{}", stderr_tail()));
     assert_eq!(sending.await.unwrap(), received);
     assert_eq!(total, (blocks * MIB) as u64);
     drop(guard);
@@ -170,11 +170,11 @@ async fn a_flood_of_complaints_does_not_stall_the_answer() {
         .unwrap()
         .unwrap();
     assert_eq!(&answer, b"done\n");
-    let complaints = (pipe.complaints)();
+    let stderr_tail = (pipe.stderr_tail)();
     assert!(
-        complaints.len() <= 4096 && complaints.ends_with("eee"),
+        stderr_tail.len() <= 4096 && stderr_tail.ends_with("eee"),
         "{}",
-        complaints.len()
+        stderr_tail.len()
     );
     pipe.writer.write_all(b"still here").await.unwrap();
     pipe.writer.shutdown().await.unwrap();
@@ -206,14 +206,14 @@ async fn how_the_agent_ended_is_among_its_complaints() {
     let Some(sshd) = Sshd::start("") else { return };
     let mut pipe = sshd.carrier(&["fail"]).open().await.unwrap();
     assert!(read_all(&mut pipe).await.unwrap().is_empty());
-    assert_eq!((pipe.complaints)(), "this cannot be done\n(ended with status 3)");
+    assert_eq!((pipe.stderr_tail)(), "this cannot be done\n(ended with status 3)");
     let mut pipe = sshd.carrier(&["killed"]).open().await.unwrap();
     assert!(read_all(&mut pipe).await.unwrap().is_empty());
-    assert_eq!((pipe.complaints)(), "(ended by signal KILL)");
+    assert_eq!((pipe.stderr_tail)(), "(ended by signal KILL)");
     let mut pipe = sshd.carrier(&["echo"]).open().await.unwrap();
     pipe.writer.shutdown().await.unwrap();
     assert!(read_all(&mut pipe).await.unwrap().is_empty());
-    assert_eq!((pipe.complaints)(), "");
+    assert_eq!((pipe.stderr_tail)(), "");
 }
 
 #[tokio::test]

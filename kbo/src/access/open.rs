@@ -267,7 +267,8 @@ impl Kbo {
         );
         let stores = Stores::new(store.clone(), &config.storage, &config.cluster_name);
         let mut settings = config.settings.clone();
-        if config.storage.repository.is_some() {
+        if let Some(repository) = config.storage.repository() {
+            settings.append_only = repository.append_only;
             // The repository compresses chunks, and each but once.
             settings.level = 0;
         }

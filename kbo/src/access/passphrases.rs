@@ -79,7 +79,7 @@ impl Passphrases {
             return Ok(known.clone());
         }
         let secret = match (file, &self.ask) {
-            (Some(file), _) => Some(read_secret(file)?),
+            (Some(file), _) => Some(read_secret(file, "passphrase")?),
             // If nobody answers, the later error of the key itself says what is missing.
             (None, Some(ask)) if key_is_encrypted(key) && !agent_has(key) => ask(key)?,
             (None, _) => None,
@@ -90,8 +90,8 @@ impl Passphrases {
 }
 
 /// The first line of a file that only its owner may read.
-pub(crate) fn read_secret(file: &Path) -> Result<Secret, Error> {
-    read_passphrase(file).map_err(|error| {
+pub(crate) fn read_secret(file: &Path, what: &str) -> Result<Secret, Error> {
+    read_passphrase(file, what).map_err(|error| {
         Error::usage(&error.message)
             .maybe_hint(error.hint.clone())
             .caused_by(error)

@@ -108,7 +108,7 @@ impl Backups {
     /// As for [`StoreSession::copy`]. A copy of all goes on after a failure, which is in the report.
     #[doc(hidden)]
     pub async fn copy(&self, backup: Option<&str>, to: StoreKind) -> Result<CopyReport, Error> {
-        if to == StoreKind::Repository && self.cluster.config().storage.is_on_second {
+        if to == StoreKind::Repository && !self.cluster.config().storage.includes_archives() {
             return self.copy_to_second(backup).await;
         }
         let mut report = CopyReport::default();

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kbo_archive::store::{Pruned, Served};
+use kbo_core::config::RepositoryName;
 use kbo_core::config::repository::Password;
 use kbo_core::text::{agreeing, counted, one_line};
 use kbo_repository::{Reading, Repository, Store, create_like, new_password, write_password};
@@ -35,17 +36,20 @@ impl Backups {
     #[doc(hidden)]
     pub async fn init_repository(&self) -> Result<NewRepository, Error> {
         let (storage, name) = (self.cluster.config().storage.clone(), self.cluster.name());
-        let settings = storage.repository.ok_or_else(no_repository)?;
+        let settings = storage.repository().cloned().ok_or_else(no_repository)?;
         let (repository, password) = (settings.path.clone(), settings.password.clone());
-        // Both repositories must cut files alike, or copies would share no chunks with backups. With --second the two are exchanged.
-        let other = storage.second.map(|other| Store::new(&other.repository, name.clone()));
+        // Both repositories must cut files alike, or copies would share no chunks with backups.
+        let other = storage
+            .copy_target()
+            .map(|other| Store::new(&other.settings, name.clone()));
+        let is_first = storage.selected == RepositoryName::First;
         let creating = blocking(move || match other.map(|other| other.opened()).transpose() {
             // The first repository comes first, unless it replaces one that was lost.
-            Err(_) if !storage.is_on_second => create_like(&settings, None),
+            Err(_) if is_first => create_like(&settings, None),
             other => create_like(&settings, other?.as_deref()),
         });
         let (password_file, mut offline_password_file) = (creating.await??.password_file, None);
-        let kbo = if storage.is_on_second { "kbo --second" } else { "kbo" };
+        let kbo = if is_first { "kbo" } else { "kbo --second" };
         let remedy = format!("`{kbo} repository key add` makes a second password, to keep away from this machine");
         match password {
             Password::File(file) => {

@@ -1,7 +1,6 @@
 //! The second repository: which backups it lacks, and copying them there.
 //!
-//! `Config::on_second` exchanges the two repositories, so the copy back, the rotation and every other operation work on the
-//! second one unchanged.
+//! Copies go from the selected repository to the other one. So with the second one selected, the same code copies back.
 //!
 //! Backups are copied newest first. If another command holds the cluster's lock when the rotation is due, the copy needs attention,
 //! and the next one makes up for the rotation.
@@ -16,7 +15,7 @@ use kbo_core::backups::health::{Fault, Verdict};
 use kbo_core::backups::last_run::{RunKind, RunRecord};
 use kbo_core::backups::retention::{Candidate, Condition, decide};
 use kbo_core::config::repository::{Password, Repository};
-use kbo_core::config::second::Second;
+use kbo_core::config::{Config, NamedRepository, RepositoryName};
 use kbo_core::ids::BackupId;
 use kbo_core::orchestrator::{Rotation, RotationRequest, condition, note};
 use kbo_core::ports::clock::now;
@@ -57,7 +56,12 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// Compares the listings of the two repositories.
-    fn of(first: &[Listed], there: &[Listed], second: &Second, identity: &Identity) -> Self {
+    fn of(
+        first: &[Listed],
+        there: &[Listed],
+        (config, second): (&Config, &NamedRepository),
+        identity: &Identity,
+    ) -> Self {
         let is_ours = |backup: &&Listed| may_be_of(backup, &identity.name);
         let (first, there) = (first.iter().filter(is_ours), there.iter().filter(is_ours));
         let is_complete = |backup: &&Listed| condition(backup) > Condition::Incomplete;
@@ -67,7 +71,7 @@ impl Copies {
         // What a rotation would decide if everything were there. It leaves the backups of other cluster ids alone.
         let all = held.values().chain(&lacking).filter(|backup| identity.owns(backup));
         let candidates: Vec<Candidate> = all.map(|backup| Candidate::of(backup)).collect();
-        let decisions = decide(now(), &second.retention, &candidates);
+        let decisions = decide(now(), &config.retention_in(second.name), &candidates);
         let expired: BTreeSet<_> = decisions.iter().filter(|one| !one.keep).map(|one| &one.id).collect();
         let pending = lacking.into_iter().filter(|backup| !expired.contains(&backup.id));
         let id = |backup: &Listed| backup.id.clone();
@@ -88,7 +92,7 @@ impl Copies {
         Self {
             verdicts,
             damaged_copies: damaged_copies.into_iter().filter_map(damage).collect(),
-            repository: second.repository.path.clone(),
+            repository: second.settings.path.clone(),
             backups: held.keys().copied().cloned().collect(),
             damaged: pending.clone().filter(|backup| !is_complete(backup)).map(id).collect(),
             pending: pending.map(id).collect(),
@@ -114,7 +118,7 @@ async fn without_foreign(repository: &dyn BackupStore) -> Result<Vec<Listed>, St
 /// Copies backups from the repository to the second one, in this process. It needs no lock of the cluster: backups and restores go on.
 pub(crate) struct Copier {
     cluster: Cluster,
-    second: Second,
+    second: NamedRepository,
     source: Store,
     target: Store,
 }
@@ -126,10 +130,10 @@ impl Cluster {
     /// Fails if one of them cannot be listed.
     pub(crate) async fn copies(&self) -> Result<Option<Copies>, Error> {
         let first = self.stores().get(super::stores::StoreKind::Repository);
-        let (Some(first), Some(second)) = (first, &self.config().storage.second) else {
+        let (Some(first), Some(second)) = (first, self.config().storage.copy_target()) else {
             return Ok(None);
         };
-        let there = self.store().repository(&second.repository, self.name());
+        let there = self.store().repository(&second.settings, self.name());
         self.compared(first, &there, second).await.map(Some)
     }
 
@@ -137,10 +141,15 @@ impl Cluster {
         &self,
         first: &dyn BackupStore,
         there: &dyn BackupStore,
-        second: &Second,
+        second: &NamedRepository,
     ) -> Result<Copies, Error> {
         let (first, there) = tokio::try_join!(without_foreign(first), without_foreign(there))?;
-        Ok(Copies::of(&first, &there, second, &self.identity(&first).await?))
+        Ok(Copies::of(
+            &first,
+            &there,
+            (self.config(), second),
+            &self.identity(&first).await?,
+        ))
     }
 
     /// Opens both repositories for copies.
@@ -148,17 +157,18 @@ impl Cluster {
     /// # Errors
     /// Fails if kbo.toml names no second repository, if one cannot be opened, or if the two are one.
     pub(crate) async fn copier(&self) -> Result<Copier, Error> {
-        let (Some(source), Some(second)) = (self.local_repository(), self.config().storage.second.clone()) else {
+        let (Some(source), Some(second)) = (self.local_repository(), self.config().storage.copy_target().cloned())
+        else {
             return Err(Error::no_second());
         };
-        let target = Store::new(&second.repository, self.name().clone());
+        let target = Store::new(&second.settings, self.name().clone());
         let (one, other) = (source.clone(), target.clone());
-        let (settings, is_on_second) = (second.repository.clone(), self.config().storage.is_on_second);
+        let (settings, name) = (second.settings.clone(), second.name);
         let is_same = blocking(move || {
             one.opened()?;
             other.is_same_as(&one).map_err(|error| {
                 let hint = "for the second repository, that is `kbo --second repository init`";
-                let hint = (!is_on_second && needs_init(&settings, &error)).then_some(hint);
+                let hint = (name == RepositoryName::Second && needs_init(&settings, &error)).then_some(hint);
                 Error::from(error).maybe_hint(hint)
             })
         });
@@ -274,7 +284,7 @@ impl Backups {
     #[doc(hidden)]
     pub async fn copy_to_second(&self, backup: Option<&str>) -> Result<CopyReport, Error> {
         let (cluster, mut report) = (&self.cluster, CopyReport::default());
-        let is_way_back = cluster.config().storage.is_on_second;
+        let is_way_back = cluster.config().storage.selected == RepositoryName::Second;
         report.to = if is_way_back { "repository" } else { "second" };
         let copier = cluster.unless_interrupted(cluster.copier()).await??;
         let before = copier.copies().await?;
@@ -334,8 +344,13 @@ impl Backups {
 
     /// Opens the second repository and plans its rotation; `None` if it is append-only.
     async fn plan_second(&self) -> Result<Option<(Cluster, Rotation)>, Error> {
-        let config = self.cluster.config().clone().on_second().ok_or_else(Error::no_second)?;
-        if config.settings.append_only {
+        let config = self
+            .cluster
+            .config()
+            .clone()
+            .selecting(RepositoryName::Second)
+            .ok_or_else(Error::no_second)?;
+        if config.storage.repository().is_some_and(|second| second.append_only) {
             return Ok(None);
         }
         let second = self.cluster.open_stores(config).await?;
@@ -371,7 +386,7 @@ impl Backups {
 
     /// Asks the second repository, if there is one. What is wrong with it is added to `warnings`.
     pub(crate) async fn second_status(&self, now: Timestamp, warnings: &mut Vec<String>) -> Option<SecondStatus> {
-        let (cluster, second) = (&self.cluster, self.cluster.config().storage.second.as_ref()?);
+        let (cluster, second) = (&self.cluster, self.cluster.config().storage.copy_target()?);
         let _task = self.task("asking the second repository", 0);
         let copies = cluster.copies().await.unwrap_or_else(|error| {
             warnings.push(format!("the second repository cannot be listed: {error}"));
@@ -394,7 +409,7 @@ impl Backups {
         warnings.extend(damage_warning("the second repository", damaged.cloned().collect()));
         let (backups, pending) = copies.map(|copies| (copies.backups, copies.pending)).unzip();
         Some(SecondStatus {
-            repository: second.repository.path.clone(),
+            repository: second.settings.path.clone(),
             backups,
             pending,
             last_copy: runs.last,

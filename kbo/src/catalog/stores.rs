@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use kbo_archive::store::{DirStore, ProcessStore, Served};
 use kbo_core::backups::health::Verdict;
 use kbo_core::backups::last_run::RunKind;
@@ -51,8 +52,10 @@ impl StoreKind {
 /// This is the port that runs use. [`Backups`](super::Backups) has the operations of the command line, and records what they find.
 #[derive(Clone)]
 pub struct Stores {
+    /// It has the results of the runs, also if its backups are left out.
     cold: ProcessStore,
-    repository: Option<ProcessStore>,
+    /// The selected stores, starting with the one for new backups.
+    selected: Vec<(StoreKind, ProcessStore)>,
     shared: Arc<Shared>,
 }
 
@@ -68,8 +71,6 @@ struct Shared {
     newest: Mutex<Option<(BackupId, u64)>>,
     /// The settings of the repository, if there is one.
     settings: Option<Repository>,
-    /// Whether the repository is the second one. The backups of the store are left out then.
-    is_on_second: bool,
 }
 
 /// Makes a store of a repository, for the process that works on it.
@@ -90,9 +91,11 @@ pub(super) fn may_be_of(backup: &Listed, cluster: &ClusterName) -> bool {
 impl Stores {
     /// The stores of a configuration. `cold` is the store of archives.
     pub fn new(cold: ProcessStore, storage: &Storage, cluster: &ClusterName) -> Self {
-        let repository = storage.repository.as_ref();
+        let repository = storage.repository();
+        let of_repository = repository.map(|settings| (StoreKind::Repository, cold.repository(settings, cluster)));
+        let of_archives = storage.includes_archives().then(|| (StoreKind::Store, cold.clone()));
         Self {
-            repository: repository.map(|repository| cold.repository(repository, cluster)),
+            selected: of_repository.into_iter().chain(of_archives).collect(),
             cold,
             shared: Arc::new(Shared {
                 cluster: cluster.clone(),
@@ -101,7 +104,6 @@ impl Stores {
                 prunes_at_once: AtomicBool::new(false),
                 newest: Mutex::default(),
                 settings: repository.cloned(),
-                is_on_second: storage.is_on_second,
             }),
         }
     }
@@ -110,7 +112,7 @@ impl Stores {
     pub fn get(&self, which: StoreKind) -> Option<&ProcessStore> {
         match which {
             StoreKind::Store => Some(&self.cold),
-            StoreKind::Repository => self.repository.as_ref(),
+            _ => self.all().find(|(kind, _)| *kind == which).map(|(_, store)| store),
         }
     }
 
@@ -154,13 +156,13 @@ impl Stores {
         if let Some((_, added)) = self.newest().take_if(|(newest, _)| newest == id) {
             return Some(added);
         }
-        let listed = self.repository.as_ref()?.overview().await.ok()?;
+        let listed = self.get(StoreKind::Repository)?.overview().await.ok()?;
         self.ours(&listed, id)?.stored_bytes()
     }
 
     /// The requests to the repository's bucket so far, if there is one.
     pub(crate) async fn requests(&self) -> Option<Requests> {
-        self.repository.as_ref()?.requests().await
+        self.get(StoreKind::Repository)?.requests().await
     }
 
     /// Finds this cluster's backup in a listing.
@@ -179,7 +181,7 @@ impl Stores {
     pub(crate) async fn tidy(&self) -> Option<String> {
         let removed = self.shared.removed.swap(0, Ordering::Relaxed);
         let at_once = self.shared.prunes_at_once.swap(false, Ordering::Relaxed);
-        let repository = self.repository.as_ref().filter(|_| removed > 0)?;
+        let repository = self.get(StoreKind::Repository).filter(|_| removed > 0)?;
         let pruned = if at_once {
             repository.prune().await.map(Some)
         } else {
@@ -202,18 +204,10 @@ impl Stores {
     }
 
     async fn list_all(&self, is_abridged: bool) -> Result<Vec<Listed>, StoreError> {
-        let Some(repository) = &self.repository else {
-            return self.list_of(&self.cold, is_abridged).await;
-        };
-        if self.shared.is_on_second {
-            return self.list_of(repository, is_abridged).await;
-        }
+        let lists = join_all(self.all().map(|(_, store)| self.list_of(store, is_abridged))).await;
         // If one of them failed silently, `latest` would be an older backup.
-        let (of_store, of_repository) = tokio::join!(
-            self.list_of(&self.cold, is_abridged),
-            self.list_of(repository, is_abridged)
-        );
-        Ok(merged(of_store?, of_repository?))
+        let lists: Vec<_> = lists.into_iter().rev().collect::<Result<_, _>>()?;
+        Ok(lists.into_iter().reduce(merged).unwrap_or_default())
     }
 
     /// The backups of one store. kbo 0.2 recorded a failed rehearsal only with its run, so that is added to their health.
@@ -248,15 +242,11 @@ impl Stores {
 
     /// The store for new backups.
     fn target(&self) -> &ProcessStore {
-        self.repository.as_ref().unwrap_or(&self.cold)
+        self.all().next().map_or(&self.cold, |(_, store)| store)
     }
 
-    /// The configured stores, starting with the one for new backups.
     fn all(&self) -> impl Iterator<Item = (StoreKind, &ProcessStore)> {
-        let both = [StoreKind::Repository, StoreKind::Store];
-        both.into_iter()
-            .filter(|which| *which == StoreKind::Repository || !self.shared.is_on_second)
-            .filter_map(move |which| Some((which, self.get(which)?)))
+        self.selected.iter().map(|(kind, store)| (*kind, store))
     }
 
     /// Whether a store has this backup of this cluster. Backups of two clusters have the same id if they were made in the same
@@ -337,7 +327,7 @@ impl BackupStore for Stores {
     }
 
     async fn begin(&self, id: &BackupId, kind: BackupKind) -> Result<Box<dyn BackupWriter>, StoreError> {
-        let Some(repository) = &self.repository else {
+        let Some(repository) = self.get(StoreKind::Repository) else {
             return self.cold.begin(id, kind).await;
         };
         tokio::select! {
@@ -407,7 +397,7 @@ impl BackupStore for Stores {
     fn part(&self, place: Place) -> Option<&dyn BackupStore> {
         match place {
             Place::Store => Some(&self.cold),
-            _ => Some(self.repository.as_ref()?),
+            _ => Some(self.get(StoreKind::Repository)?),
         }
     }
 
@@ -444,7 +434,7 @@ impl BackupStore for Stores {
 
     async fn sweep(&self) -> Result<Vec<BackupId>, StoreError> {
         let mut swept = self.cold.sweep().await?;
-        if let Some(repository) = &self.repository {
+        if let Some(repository) = self.get(StoreKind::Repository) {
             match repository.sweep().await {
                 Ok(more) => swept.extend(more),
                 // If the run needs the repository, the next operation on it fails with the same error.

@@ -90,7 +90,7 @@ impl Backups {
         pin: Option<&Pin>,
     ) -> Result<Manifest, Error> {
         let (cluster, store) = (&self.cluster, self.cluster.local_store());
-        let repository = cluster.config().storage.repository.as_ref();
+        let repository = cluster.config().storage.repository();
         let to = to.unwrap_or(repository.map_or(StoreKind::Store, |_| StoreKind::Repository));
         // Without a recorded cluster id, the newest backup determines it. An imported backup must not do that.
         let listed = cluster.overview().await?;
@@ -110,7 +110,7 @@ impl Backups {
             }
         };
         let own = Vec::from_iter(listed.iter().filter(|one| identity.owns(one)).map(Candidate::of));
-        let (policies, rescue) = (cluster.config().retention, new_pin("imported")?);
+        let (policies, rescue) = (cluster.config().selected_retention(), new_pin("imported")?);
         let how = Transfer::new(cluster.cancel().clone(), self.archive_progress())
             .pinning(move |manifest| expires_soon(manifest, to, &own, &policies).then(|| rescue.clone()));
         let imported = match to {

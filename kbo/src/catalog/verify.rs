@@ -85,10 +85,10 @@ impl Backups {
         // The store's own record may be damaged while its backups are intact.
         let store = self.cluster.local_store().even_if_damaged();
         let mut listed = vec![];
-        if !storage.is_on_second {
+        if storage.includes_archives() {
             listed = store.0.list().await?;
         }
-        if listed.is_empty() && !store.is_there() && storage.repository.is_none() {
+        if listed.is_empty() && !store.is_there() && storage.repository().is_none() {
             let text = format!("there is no store in {} yet", store.root().display());
             let hint = "the first backup creates it; if there are backups, check that the disk is mounted";
             return Err(Error::usage(text).hint(hint));

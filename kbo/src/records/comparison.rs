@@ -85,7 +85,7 @@ impl Cluster {
     /// large ones.
     ///
     /// # Errors
-    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_picture`] does. What the cluster does not serve is an [`Omission`],
+    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_contents`] does. What the cluster does not serve is an [`Omission`],
     /// so an empty list of differences is no agreement: see [`Comparison::outcome`].
     #[doc(hidden)]
     pub async fn compare(
@@ -98,7 +98,7 @@ impl Cluster {
         let picture = match second {
             Some(second) => &second.picture,
             None => &{
-                let (picture, silent) = self.live_picture().await?;
+                let (picture, silent) = self.live_contents().await?;
                 let warning = |(node, why)| format!("{node} does not answer: {why}");
                 comparison.warnings = silent.into_iter().map(warning).collect();
                 picture

@@ -57,7 +57,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the cluster was opened for its store alone, if no broker answers, or if a Kafka does not use the directories in kbo.toml.
-    pub(crate) async fn live_picture(&self) -> Result<(ClusterContents, Vec<(NodeName, String)>), Error> {
+    pub(crate) async fn live_contents(&self) -> Result<(ClusterContents, Vec<(NodeName, String)>), Error> {
         self.reaches_nodes()?;
         if let Some(unused) = self.0.orchestrator.unused_log_dirs().await.first() {
             return Err(Error::new(Outcome::Refused, unused.to_string()));

@@ -145,7 +145,7 @@ impl Addresses {
             let text = format!(
                 "clients on this machine reached {name} at {host}:{port} before this run, and no longer do: compare its advertised.listeners with its ports and its address"
             );
-            report.verdict = format!("{}; NEEDS ATTENTION: {text}", report.verdict);
+            report.add_to_verdict(&format!("; NEEDS ATTENTION: {text}"));
             report.attention.push(text);
             if report.outcome == Outcome::Done {
                 report.outcome = Outcome::Attention;

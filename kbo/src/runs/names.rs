@@ -151,7 +151,7 @@ impl Cluster {
         } else {
             format!("named {name}")
         };
-        report.verdict = format!("{}; {result}", report.verdict);
+        report.add_to_verdict(&format!("; {result}"));
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Weak;
 
 use kbo_core::ids::{ClusterId, NodeName};
+use kbo_core::inventory::Dataset;
 use kbo_core::manifest::Manifest;
 use kbo_core::orchestrator::Prepared;
 use kbo_core::plan::{Plan as Steps, Step};
@@ -130,7 +131,7 @@ impl Plan {
         let plan = self.steps();
         let is_swapped = |name: &&NodeName| {
             plan.steps()
-                .any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == *name && !datasets.is_empty()))
+                .any(|step| matches!(step, Step::Swap { node, datasets, .. } if node == *name && datasets.contains(&Dataset::Data)))
         };
         plan.companions.iter().filter(is_swapped).collect()
     }
@@ -169,6 +170,12 @@ impl Plan {
         }
     }
 
+    /// Its text without the findings.
+    #[doc(hidden)]
+    pub fn outline(&self) -> String {
+        self.prepared.plan.to_string().trim_end().to_owned()
+    }
+
     /// Adds a finding that refuses the run.
     pub(crate) fn refuse(&mut self, message: &str) {
         self.prepared.findings.push(Finding::refusal(message));
@@ -177,14 +184,14 @@ impl Plan {
 
 /// Whether the run may delete backups from a repository, whose space [`Session::run`](crate::Session::run) then frees.
 fn may_prune(cluster: &Cluster, steps: &Steps) -> bool {
-    let (repository, rotation) = (cluster.config().storage.repository.as_ref(), steps.rotation.as_ref());
+    let (repository, rotation) = (cluster.config().storage.repository(), steps.rotation.as_ref());
     repository.is_some_and(|repository| !repository.append_only)
         && rotation.is_some_and(|rotation| rotation.withheld.is_none() && !rotation.deletes.is_empty())
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.prepared.plan.to_string().trim_end())?;
+        f.write_str(&self.outline())?;
         self.findings()
             .iter()
             .try_for_each(|finding| write!(f, "\n{}", finding.weighed()))

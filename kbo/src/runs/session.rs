@@ -255,7 +255,9 @@ impl StoreSession {
     pub(crate) async fn rotate(&self, request: &RotationRequest) -> Result<(Rotation, Vec<BackupId>), Error> {
         let orchestrator = &self.0.orchestrator;
         let swept = orchestrator.store.sweep().await?;
-        let rotation = orchestrator.rotate(&self.0.config.retention, request).await?;
+        let rotation = orchestrator
+            .rotate(&self.0.config.selected_retention(), request)
+            .await?;
         Ok((rotation, swept))
     }
 

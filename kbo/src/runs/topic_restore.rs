@@ -49,7 +49,7 @@ impl Cluster {
         let emptied = self.emptied(&backup, &then, &topics);
         rewound.findings.extend(self.unless_interrupted(emptied).await??);
         // Preflight reports the nodes that do not answer.
-        let (today, _) = self.unless_interrupted(self.live_picture()).await??;
+        let (today, _) = self.unless_interrupted(self.live_contents()).await??;
 
         let cut = match &restore.until {
             None => String::new(),

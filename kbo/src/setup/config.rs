@@ -5,9 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use figment::Figment;
 use figment::error::Kind;
 use figment::providers::{Env, Format, Toml};
+use figment::{Figment, Provider};
 use kbo_core::config::bucket::{SCHEME, bucket};
 use kbo_core::config::raw::{Raw, RawNode, TransportKind};
 use kbo_core::config::ssh_config::SshConfig;
@@ -61,9 +61,8 @@ pub(crate) fn of_text(text: &str, file: &Path) -> Result<Config, Error> {
     let figment = Figment::from(Toml::string(text)).merge(environment());
     let raw = extracted(&figment).map_err(|error| describe(error, &figment, file))?;
     let mut config = checked(&raw, home.as_deref()).map_err(|error| error.of(file.display()))?;
-    let second = config.storage.second.iter_mut().map(|second| &mut second.repository);
-    for repository in config.storage.repository.iter_mut().chain(second) {
-        repository.definition = without_secrets(text);
+    for repository in &mut config.storage.repositories {
+        repository.settings.definition = without_secrets(text);
     }
     Ok(config)
 }
@@ -377,8 +376,8 @@ fn describe(error: figment::Error, figment: &Figment, file: &Path) -> Error {
         // A key that is missing has the source of its table.
         let mut lengths = (0..=error.path.len()).rev();
         let provider = lengths.find_map(|length| figment.find_metadata(&error.path[..length]));
-        let source = match provider.map(|provider| &provider.name) {
-            Some(name) if name.contains("environment") => {
+        let source = match provider {
+            Some(provider) if provider.name == environment().metadata().name => {
                 format!("environment variable KBO_{}", key.replace('.', "_").to_uppercase())
             }
             _ => file.display().to_string(),

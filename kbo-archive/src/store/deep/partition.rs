@@ -1,5 +1,6 @@
 //! The files of a partition, in the order of their names.
 
+use kbo_core::flaw::Defect;
 use kbo_kafka::files::epochs::Epochs;
 use kbo_kafka::files::rules::{DirClass, segment_file};
 use kbo_kafka::files::segment::Verifier;
@@ -184,7 +185,12 @@ impl Partition {
             Some(File::TimeIndex(index)) => index.finish().filter(|_| ending != StopKind::Unclean),
             Some(File::Producers(producers)) => producers.finish().filter(|_| ending == StopKind::Clean),
             Some(File::Epochs(mut text)) => {
-                match text.take().map_err(str::to_owned).and_then(|text| Epochs::parse(&text)) {
+                match text
+                    .take()
+                    .map_err(Defect::from)
+                    .and_then(|text| Epochs::parse(&text))
+                    .map_err(String::from)
+                {
                     Ok(epochs) => {
                         self.epochs = Some((path.clone(), epochs));
                         None

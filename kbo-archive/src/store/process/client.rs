@@ -340,13 +340,13 @@ impl Connection {
             .kill_on_drop(true)
             .spawn()
             .map_err(failed)?;
-        let (Some(input), Some(output), Some(complaints)) =
+        let (Some(input), Some(output), Some(stderr_tail)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
             return Err(failed(io::Error::other("the pipes are missing")));
         };
         tokio::spawn(async move {
-            let mut lines = BufReader::new(complaints).lines();
+            let mut lines = BufReader::new(stderr_tail).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 tracing::warn!("{line}");
             }

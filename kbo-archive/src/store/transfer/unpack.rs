@@ -206,8 +206,8 @@ impl Tar<'_> {
         }
         let text = self.small(&first, MAX_MANIFEST)?;
         let refused = |why| wrong(format!("{MANIFEST}: {why}"));
-        let manifest = document::parse_exported(&text, &first.id).map_err(refused)?;
-        document::of_files(&manifest).map_err(refused)?;
+        let manifest = document::parse_exported(&text, &first.id).map_err(|why| refused(why.0))?;
+        document::of_files(&manifest).map_err(|why| refused(why.0))?;
         let lists = match manifest.format {
             OLDEST_FORMAT => serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?,
             _ => Lists::default(),

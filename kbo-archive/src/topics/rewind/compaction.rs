@@ -31,7 +31,7 @@ use crate::topics::opened::{Files, Opened, Watch};
 /// The partitions in which it may have.
 pub(super) fn suspects(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     scans: &Scans,
     watch: &Watch<'_>,
 ) -> Result<Vec<PartitionName>, Error> {
@@ -44,7 +44,7 @@ pub(super) fn suspects(
         return Ok(vec![]);
     }
     let nodes = holdings(backup, watch)?;
-    let id = |name: &PartitionName| Some((uuid(picture.topics.get(&name.topic)?.id.as_ref()?)?, name.number));
+    let id = |name: &PartitionName| Some((uuid(contents.topics.get(&name.topic)?.id.as_ref()?)?, name.number));
     let mut history = History::default();
     let described = nodes
         .iter()
@@ -58,7 +58,7 @@ pub(super) fn suspects(
     }
     let is_jbod = nodes.iter().any(|(archive, _)| archive.dirs.len() > 1);
     let is_safe = |name: &PartitionName, scan: &Scan, from: i64| {
-        let assigned = &picture.topics.get(&name.topic)?.partitions.get(&name.number)?.assigned;
+        let assigned = &contents.topics.get(&name.topic)?.partitions.get(&name.number)?.assigned;
         let replicas = nodes.iter().flat_map(|(_, held)| &held.replicas);
         let replicas = replicas.filter(|one| one.topic == name.topic && one.partition == name.number);
         let are_all_here = replicas.clone().count() >= assigned.replicas.len()

@@ -38,31 +38,31 @@ pub struct Rewind {
 /// Fails if records before a cut are damaged, or an archive cannot be read.
 pub fn rewind(
     backup: &dyn Opened,
-    picture: &mut ClusterContents,
+    contents: &mut ClusterContents,
     topics: &[String],
     until: &Until,
     watch: &Watch<'_>,
 ) -> Result<Rewind, Error> {
-    let mut findings = unknown_partitions(picture, topics, until);
-    let mut scans = scan::read(backup, picture, topics, until, watch)?;
-    findings.extend(transactions::align(backup, picture, &mut scans, watch)?);
+    let mut findings = unknown_partitions(contents, topics, until);
+    let mut scans = scan::read(backup, contents, topics, until, watch)?;
+    findings.extend(transactions::align(backup, contents, &mut scans, watch)?);
     findings.extend(stragglers(&scans));
-    let compacted = compaction::suspects(backup, picture, &scans, watch)?;
+    let compacted = compaction::suspects(backup, contents, &scans, watch)?;
     findings.extend(compaction::proviso(backup, &scans).filter(|_| compacted.is_empty()));
     for (name, scan) in scans {
-        let topic = picture.topics.get_mut(&name.topic);
+        let topic = contents.topics.get_mut(&name.topic);
         if let Some(held) = topic.and_then(|topic| topic.partitions.get_mut(&name.number)?.held.as_mut()) {
             held.replica = scan.into_replica();
         }
     }
-    findings.extend(surprises(picture, topics, until));
+    findings.extend(surprises(contents, topics, until));
     Ok(Rewind { findings, compacted })
 }
 
-fn unknown_partitions(picture: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
+fn unknown_partitions(contents: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
     let Until::Offsets(offsets) = until else { return vec![] };
     let refusal = |name: &String| {
-        let partitions = &picture.topics.get(name)?.partitions;
+        let partitions = &contents.topics.get(name)?.partitions;
         let number = offsets.keys().find(|number| !partitions.contains_key(number))?;
         let finding = Finding::refusal(format!("{name} has no partition {number} in the backup"));
         Some(finding.hint(format!("`kbo topics BACKUP {name}` lists its partitions")))
@@ -82,9 +82,9 @@ fn stragglers(scans: &Scans) -> Option<Finding> {
 }
 
 /// Warnings about cuts that look like a slip.
-fn surprises(picture: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
+fn surprises(contents: &ClusterContents, topics: &[String], until: &Until) -> Vec<Finding> {
     let warning = |name: &String| {
-        let topic = picture.topics.get(name)?;
+        let topic = contents.topics.get(name)?;
         let mut cuts = topic.replicas().filter_map(|replica| replica.cut);
         Some(if cuts.all(|cut| cut.is_empty()) {
             let text = format!("nothing is cut off {name}: it ends before --until {until} in this backup");

@@ -67,7 +67,7 @@ struct Marker {
 /// Scans the replicas that a restore of these topics takes.
 pub(super) fn read(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     topics: &[String],
     until: &Until,
     watch: &Watch<'_>,
@@ -75,7 +75,7 @@ pub(super) fn read(
     let mut scans = Scans::new();
     for archive in &backup.manifest().archives {
         let mut reader = SegmentReader::default();
-        for topic in topics.iter().filter_map(|name| picture.topics.get(name)) {
+        for topic in topics.iter().filter_map(|name| contents.topics.get(name)) {
             let all = topic
                 .partitions
                 .values()

@@ -21,7 +21,7 @@ use crate::topics::opened::{Opened, Watch};
 /// Aborts such transactions in the other partitions too. Returns warnings about those where it cannot.
 pub(super) fn align(
     backup: &dyn Opened,
-    picture: &ClusterContents,
+    contents: &ClusterContents,
     scans: &mut Scans,
     watch: &Watch<'_>,
 ) -> Result<Vec<Finding>, Error> {
@@ -42,7 +42,7 @@ pub(super) fn align(
 
     // Two passes, so that memory does not grow with the number of transactions.
     let mut later: BTreeMap<Place, u64> = BTreeMap::new();
-    states(backup, picture, watch, &mut |state, _| {
+    states(backup, contents, watch, &mut |state, _| {
         for place in places(state) {
             *later.entry(place).or_default() += 1;
         }
@@ -50,7 +50,7 @@ pub(super) fn align(
     let forgotten = dropped.iter().filter(|(place, count)| later.get(*place) < Some(*count));
     let forgotten = forgotten.map(|((_, name), _)| name.clone()).collect();
     let mut torn = BTreeSet::new();
-    states(backup, picture, watch, &mut |state, time| {
+    states(backup, contents, watch, &mut |state, time| {
         let (mut kept, mut is_dropped) = (vec![], false);
         for place in places(state) {
             let count = later.entry(place.clone()).or_default();

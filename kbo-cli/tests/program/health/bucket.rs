@@ -155,7 +155,7 @@ fn a_pack_in_glacier_is_named_and_neither_built_on_nor_given_up() {
 async fn the_word_of_the_server_neither_hides_nor_clears_what_a_reader_has_found() {
     let (scene, ..) = bucket();
     let (config, _) = kbo::config::load(Some(&scene.temp.path().join("kbo.toml"))).unwrap();
-    let store = kbo_repository::Store::new(&config.storage.repository.unwrap(), config.cluster_name);
+    let store = kbo_repository::Store::new(config.storage.repository().unwrap(), config.cluster_name.clone());
     let verdict = Verdict::failed(Check::Bytes, "restore", "a file is cut");
     store.note(&OLD.parse().unwrap(), &verdict).await.unwrap();
     assert_eq!(scene.json(&["verify", OLD, "--server"]).0, 5);

@@ -16,7 +16,7 @@ fn a_listing_from_the_cache_is_the_same_and_a_rotation_by_hand_frees_space_at_on
     let text = fs::read_to_string(&file).unwrap() + rules;
     fs::write(&file, &text).unwrap();
     let config = kbo::config::parse(&text).unwrap();
-    let store = kbo_repository::Store::new(&config.storage.repository.unwrap(), config.cluster_name);
+    let store = kbo_repository::Store::new(config.storage.repository().unwrap(), config.cluster_name.clone());
     store.fill(55).unwrap();
     let listed = done(&scene, &["list"])["data"].take();
     assert!(scene.store().join(".kbo/cache").is_dir());

@@ -6,13 +6,14 @@ mod raw;
 mod tests;
 mod values;
 
+pub use raw::{RawContainer, RawNodeContainer, RawRole, Scalar};
+use values::*;
+
 use super::ConfigError;
 use super::validate::{missing, value};
 use crate::container::{Definition, Port, Source, Volume};
+use crate::flaw::Invalid;
 use crate::inventory::Node;
-
-pub use raw::{RawContainer, RawNodeContainer, RawRole, Scalar};
-use values::*;
 
 /// Meaning of a node's directories, which depends on its transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +106,7 @@ fn mounted(raw: &RawContainer, node: &Node, paths: Paths, key: Key) -> Result<Mo
     }
     let explicit = raw.mounts.iter().flatten().map(|text| {
         let instead = "\"/path/on/the/node:/path/in/the/container:ro\"";
-        Volume::parse(text).map_err(|why| value(&key("mounts"), format!("{text:?}"), &why, instead))
+        Volume::parse(text).map_err(|Invalid(why)| value(&key("mounts"), format!("{text:?}"), &why, instead))
     });
     let explicit = explicit.collect::<Result<Vec<_>, _>>()?;
     let mut mounted = match paths {
@@ -172,8 +173,9 @@ fn ports(raw: &RawContainer, node: &Node, is_host: bool, key: Key) -> Result<Vec
             "no ports with network = \"host\"",
         )),
         Some(ports) => {
-            let port =
-                |text: &String| Port::parse(text).map_err(|why| wrong(format!("{text:?}"), &why, "\"9092:9092\""));
+            let port = |text: &String| {
+                Port::parse(text).map_err(|Invalid(why)| wrong(format!("{text:?}"), &why, "\"9092:9092\""))
+            };
             ports.iter().map(port).collect()
         }
         None if is_host => Ok(vec![]),

@@ -13,7 +13,7 @@ use crate::plan::Plan;
 use crate::planted::{self, Planted};
 use crate::restore::replaced::Kept;
 use crate::run::machine::{Operation, Phase};
-use crate::run::report::{Failure, NodeReport, Outcome, Report, not_back};
+use crate::run::report::{Cited, Failure, NodeReport, Outcome, Report, not_back};
 use crate::text::{counted, human, some_of};
 
 pub(super) fn refused(prepared: Prepared) -> Report {
@@ -26,7 +26,7 @@ pub(super) fn unstarted(prepared: Prepared, outcome: Outcome, verdict: &str, fai
     states.of::<Results>().lock().failures.extend(failure);
     let mut report = report(prepared, &states, false, Phase::Refused);
     report.outcome = outcome;
-    verdict.clone_into(&mut report.verdict);
+    (report.verdict, report.cited) = (verdict.to_owned(), None);
     report
 }
 
@@ -98,16 +98,34 @@ pub(super) fn report(prepared: Prepared, states: &States, kept: bool, phase: Pha
         findings: prepared.findings,
         failures: results.failures,
         verdict: String::new(),
+        cited: None,
     };
-    report.verdict = verdict(&report, &prepared.plan, &backup.damage, &harm, kept, beyond_recovery);
+    let failure = cited(&report, &harm);
+    let told = |tell: fn(&Failure) -> String| {
+        let failure = failure.map(|index| tell(&report.failures[index]));
+        verdict(
+            &report,
+            &prepared.plan,
+            failure,
+            &backup.damage,
+            &harm,
+            kept,
+            beyond_recovery,
+        )
+    };
+    let cited = failure.map(|failure| Cited {
+        failure,
+        verdict: told(Failure::bare),
+    });
+    (report.verdict, report.cited) = (told(Failure::to_string), cited);
     if let Some(id) = report
         .id
         .as_ref()
         .filter(|_| backup.committed && phase != Phase::Done && harm.wipe.is_none())
     {
-        report.verdict += &format!("; backup {id} has the data from before the stop");
+        report.add_to_verdict(&format!("; backup {id} has the data from before the stop"));
     }
-    report.verdict.push_str(&kept_data_note(&report));
+    report.add_to_verdict(&kept_data_note(&report));
     if let Some(served) = &report.served {
         report.verdict = served.verdict(&report.verdict, &report.holds);
     }
@@ -184,10 +202,22 @@ fn subject(plan: &Plan) -> String {
     }
 }
 
-/// The one-line summary of a run.
+/// The failure that the verdict names: the last if a person is needed, and otherwise the one that has ended the run.
+fn cited(report: &Report, harm: &HarmState) -> Option<usize> {
+    let last = report.failures.len().checked_sub(1)?;
+    match report.outcome {
+        _ if harm.wipe.is_some() => Some(last),
+        Outcome::NeedsPerson => Some(last),
+        Outcome::Failed | Outcome::Refused => Some(0),
+        _ => None,
+    }
+}
+
+/// The one-line summary of a run. `failure` is the text of the [`cited`] one.
 fn verdict(
     report: &Report,
     plan: &Plan,
+    failure: Option<String>,
     damage: &[String],
     harm: &HarmState,
     kept: bool,
@@ -201,12 +231,8 @@ fn verdict(
         (None, None) => String::new(),
     };
     // A run that a recovery has undone may have no failure of its own.
-    let first = (report.failures.first()).map_or_else(
-        || "the kbo that began it did not finish".to_owned(),
-        ToString::to_string,
-    );
-    let last = report.failures.last().map(ToString::to_string).unwrap_or_default();
-    let last = last + &not_back(std::slice::from_ref(report));
+    let first = failure.as_deref().unwrap_or("the kbo that began it did not finish");
+    let last = failure.clone().unwrap_or_default() + &not_back(std::slice::from_ref(report));
     let found = match &harm.doubt {
         Some(why) => format!("what was stopped is started again, but not seen to have all its records ({why})"),
         None => "the cluster is as it was found".to_owned(),

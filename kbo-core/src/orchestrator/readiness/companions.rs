@@ -62,7 +62,7 @@ impl Run<'_> {
         }
         let mut wait = Wait::new(o, |why| Waiting::Companion {
             node: name.clone(),
-            why,
+            why: why.to_string(),
         });
         wait.limit = companion.ready_timeout.unwrap_or(wait.limit);
         let steady = match self.is_undoing() || self.plan.is_unswapped_companion(name) {
@@ -85,7 +85,7 @@ impl Run<'_> {
                 Err(error) if std::mem::replace(&mut has_failed, true) => return Err(error.into()),
                 Err(error) => error.to_string(),
             };
-            wait.pause(&why).await.map_err(|error| match error {
+            wait.pause(why.clone().into()).await.map_err(|error| match error {
                 StepError::Other(text) if is_brief => wrong(
                     format!("{text}; it was unhealthy before the run too"),
                     format!("see `docker logs {}`", companion.container),

@@ -16,7 +16,7 @@ use crate::ids::NodeName;
 use crate::inventory::{Node, Role};
 use crate::ports::monitor::{MonitorEvent, Waiting};
 use crate::ports::node::{
-    Cause, ContainerState, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
+    Cause, ContainerState, Delay, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind, PartitionState, QuorumState,
 };
 use crate::run::cancel::Urgency;
 use crate::text::counted;
@@ -137,7 +137,7 @@ impl Orchestrator {
         let there = |node: &&Node| node.role.is_controller() && !away.contains(&node.name);
         let controllers: Vec<&Node> = up.iter().copied().filter(there).collect();
         let wanted = controllers.len();
-        let mut wait = Wait::new(self, |why| Waiting::Quorum { why });
+        let mut wait = Wait::new(self, |why| Waiting::Quorum { why: why.to_string() });
         wait.may_hurry = !undoing;
         let mut watches: BTreeMap<&NodeName, ExitWatch> = BTreeMap::new();
         loop {
@@ -163,7 +163,7 @@ impl Orchestrator {
                     return Err(exit.clone().on(name).into());
                 }
             }
-            wait.pause(&unready.why).await?;
+            wait.pause(unready.why.into()).await?;
         }
     }
 
@@ -208,20 +208,20 @@ impl Orchestrator {
                         wait.begin_again();
                     }
                     // Its files do not show every partition that it has loaded.
-                    format!(
-                        "it has loaded at least {loaded} of {} ({why})",
+                    why.because(format!(
+                        "it has loaded at least {loaded} of {}",
                         counted(of, "partition")
-                    )
+                    ))
                 }
-                Ok(other) => format!("unexpected answer {other:?}"),
+                Ok(other) => format!("unexpected answer {other:?}").into(),
                 // The leader vouches for it, and the brokers must not wait for a node that hangs.
                 Err(error) if is_for_now(error.kind) && undoing && !role.is_broker() => return Ok(()),
-                Err(error) if is_for_now(error.kind) => error.to_string(),
+                Err(error) if is_for_now(error.kind) => error.message.into(),
                 // If the question cannot be asked, for example because the listener requires a login, waiting does not
                 // help. But a container that is down has no address either, and its end is the better explanation.
                 Err(error) => match transport.state().await {
                     Ok(ContainerState::Stopped | ContainerState::Restarting) if error.kind == NodeErrorKind::State => {
-                        error.to_string()
+                        Delay::of_attempts(error.message)
                     }
                     _ if !role.is_broker() && error.kind != NodeErrorKind::LeaseLost => return Ok(()),
                     _ => return Err(error.into()),
@@ -233,7 +233,7 @@ impl Orchestrator {
                 // The step that waits for the quorum names no node.
                 return Err(if role.is_broker() { exit } else { exit.on(name) }.into());
             }
-            wait.pause(&why).await?;
+            wait.pause(why).await?;
         }
     }
 
@@ -377,7 +377,7 @@ struct Wait<'a, F> {
     may_hurry: bool,
 }
 
-impl<'a, F: Fn(String) -> Waiting> Wait<'a, F> {
+impl<'a, F: Fn(Delay) -> Waiting> Wait<'a, F> {
     fn new(orchestrator: &'a Orchestrator, what: F) -> Self {
         let now = orchestrator.clock.monotonic();
         Self {
@@ -400,11 +400,11 @@ impl<'a, F: Fn(String) -> Waiting> Wait<'a, F> {
     }
 
     /// Sleeps for the polling interval, or fails with the last reason once the time limit is reached.
-    async fn pause(&mut self, why: &str) -> Result<(), StepError> {
+    async fn pause(&mut self, why: Delay) -> Result<(), StepError> {
         let now = self.orchestrator.clock.monotonic();
         let waited = now.saturating_sub(self.from);
         let limit = self.limit;
-        let waiting = (self.what)(why.to_owned());
+        let waiting = (self.what)(why);
         if waited >= limit {
             let text = format!("waited {} s for {waiting}", limit.as_secs());
             return Err(StepError::Other(text));

@@ -193,7 +193,7 @@ fn whole_volumes(manifest: &Manifest, datasets: &[Dataset], facts: &Facts) -> Ve
         .filter(|archive| is_earlier && datasets.contains(&archive.dataset));
     let refusal = |archive: &ArchiveRecord| {
         let without = match archive.dataset {
-            Dataset::Config => "--only data",
+            Dataset::Config | Dataset::StreamsState => "--only data",
             Dataset::Data => manifest.companion(&archive.node).map(|_| "--kafka-only")?,
         };
         let container = facts.node(&archive.node)?.container.as_ref().ok()?.as_ref()?;

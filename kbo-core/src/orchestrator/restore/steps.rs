@@ -19,7 +19,6 @@ use crate::ports::node::{NodeErrorKind, StageRequest, SwapRequest};
 use crate::ports::store::StoreError;
 use crate::ports::stream::StreamError;
 use crate::ports::topics::StagedPartition;
-use crate::restore::streams::STATE;
 use crate::run::journal::StepOutcome;
 use crate::run::report::chain;
 
@@ -188,7 +187,7 @@ impl Restore<'_> {
             Step::Swap { previous_of, .. } => previous_of.clone(),
             _ => None,
         };
-        let state = self.plan.streams.contains_key(node).then_some(STATE);
+        let state = self.plan.streams.contains_key(node).then_some(Dataset::StreamsState);
         let request = SwapRequest {
             run: self.run.id().clone(),
             datasets: BTreeSet::from_iter(datasets.iter().copied().chain(state))

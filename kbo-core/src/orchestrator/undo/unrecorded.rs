@@ -5,9 +5,9 @@ use futures_util::future::join_all;
 
 use super::Undo;
 use crate::ids::NodeName;
+use crate::inventory::Dataset;
 use crate::plan::{PlannedTopics, Step, TopicTask};
 use crate::ports::node::{Held, NodeError, NodeErrorKind};
-use crate::restore::streams::STATE;
 use crate::run::journal::Entry;
 use crate::run::undo::undo_steps;
 
@@ -88,7 +88,9 @@ impl Undo<'_> {
         self.run.absences().lost = true;
         let stop = Step::stop(&node);
         let mut datasets = held.swapped;
-        datasets.retain(|dataset| *dataset != STATE || !self.plan.streams.contains_key(&node));
+        if datasets.contains(&Dataset::Data) {
+            datasets.retain(|dataset| *dataset != Dataset::StreamsState);
+        }
         let swap = Step::Swap {
             node,
             datasets,

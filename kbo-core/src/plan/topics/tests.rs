@@ -8,7 +8,7 @@ use crate::run::undo::undo_steps;
 use crate::topics::{Assigned, ClusterContents, Deletion, Held, Partition, Replica, Segment, Topic, Transaction};
 
 /// A picture of the topic `t`, whose partitions have the offsets 0..100 and are in leader epoch 5.
-fn picture(id: &str, replicas: &[&[i32]]) -> ClusterContents {
+fn contents(id: &str, replicas: &[&[i32]]) -> ClusterContents {
     let partition = |replicas: &&[i32]| Partition {
         assigned: Assigned {
             replicas: replicas.to_vec(),
@@ -36,9 +36,9 @@ fn picture(id: &str, replicas: &[&[i32]]) -> ClusterContents {
 }
 
 fn changed(change: impl FnOnce(&mut Topic)) -> ClusterContents {
-    let mut picture = picture("a", &[&[1]]);
-    change(picture.topics.get_mut("t").unwrap());
-    picture
+    let mut contents = contents("a", &[&[1]]);
+    change(contents.topics.get_mut("t").unwrap());
+    contents
 }
 
 fn held(topic: &mut Topic) -> &mut Held {
@@ -85,7 +85,7 @@ fn planned(roles: &[Role], replicas: &[i32]) -> (Plan, Cluster, Prior) {
         .iter()
         .map(|node| (node.name.clone(), ContainerState::Running))
         .collect();
-    let (topics, _) = chosen(&picture("a", &[replicas]), &ClusterContents::default());
+    let (topics, _) = chosen(&contents("a", &[replicas]), &ClusterContents::default());
     (
         Plan::restore_topics(RunId::at(Timestamp::UNIX_EPOCH), topics, &cluster, &prior),
         cluster,
@@ -105,13 +105,13 @@ const SEPARATE: [Role; 4] = [Role::Broker, Role::Broker, Role::Broker, Role::Con
 
 #[test]
 fn a_topic_is_created_again_only_if_its_partitions_or_replicas_do_not_do() {
-    let then = picture("a", &[&[1, 2]]);
+    let then = contents("a", &[&[1, 2]]);
     for (today, is_created, replicas) in [
         (ClusterContents::default(), true, vec![1, 2]),
-        (picture("a", &[&[3]]), false, vec![3]),
-        (picture("a", &[&[2, 3], &[2, 3]]), true, vec![1, 2]),
-        (picture("b", &[&[3, 2, 1]]), false, vec![3, 2, 1]),
-        (picture("b", &[&[3]]), true, vec![1, 2]),
+        (contents("a", &[&[3]]), false, vec![3]),
+        (contents("a", &[&[2, 3], &[2, 3]]), true, vec![1, 2]),
+        (contents("b", &[&[3, 2, 1]]), false, vec![3, 2, 1]),
+        (contents("b", &[&[3]]), true, vec![1, 2]),
     ] {
         let topic = &chosen(&then, &today).0.topics["t"];
         assert_eq!((topic.is_created, &topic.shape.replicas), (is_created, &vec![replicas]));
@@ -120,19 +120,19 @@ fn a_topic_is_created_again_only_if_its_partitions_or_replicas_do_not_do() {
 
 #[test]
 fn brokers_that_are_gone_are_replaced_as_far_as_there_are_others() {
-    let (plan, told) = chosen(&picture("a", &[&[9, 1], &[3, 9]]), &ClusterContents::default());
+    let (plan, told) = chosen(&contents("a", &[&[9, 1], &[3, 9]]), &ClusterContents::default());
     assert_eq!(plan.topics["t"].shape.replicas, [[1, 2], [3, 2]]);
     assert_eq!(told, "");
-    let (_, told) = chosen(&picture("a", &[&[9, 1, 2, 3]]), &ClusterContents::default());
+    let (_, told) = chosen(&contents("a", &[&[9, 1, 2, 3]]), &ClusterContents::default());
     assert!(told.contains("t had 4 replicas and gets 3"), "{told}");
 }
 
 #[test]
 fn epochs_stay_only_if_the_same_topic_has_reached_them() {
-    let then = picture("a", &[&[1]]);
+    let then = contents("a", &[&[1]]);
     let resets = |today: &ClusterContents| chosen(&then, today).0.topics["t"].partitions[0].1.resets_epochs;
     assert!(!resets(&then));
-    assert!(resets(&picture("b", &[&[1]])));
+    assert!(resets(&contents("b", &[&[1]])));
     assert!(resets(&changed(|topic| topic
         .partitions
         .get_mut(&0)
@@ -143,7 +143,7 @@ fn epochs_stay_only_if_the_same_topic_has_reached_them() {
 
 #[test]
 fn what_cannot_be_restored_exactly_is_refused() {
-    let (usual, none) = (picture("a", &[&[1]]), ClusterContents::default());
+    let (usual, none) = (contents("a", &[&[1]]), ClusterContents::default());
     let tiered = changed(|topic| {
         drop(
             topic
@@ -160,7 +160,7 @@ fn what_cannot_be_restored_exactly_is_refused() {
             &none,
             "no replica of t-0 that was in sync",
         ),
-        (&usual, &picture("a", &[&[1, 9]]), "broker 9, which is not running"),
+        (&usual, &contents("a", &[&[1, 9]]), "broker 9, which is not running"),
     ] {
         let (plan, told) = chosen(then, today);
         assert!(
@@ -206,11 +206,11 @@ fn half_of_the_voters_are_no_quorum_and_three_of_five_are() {
 }
 
 /// The picture with a group that has committed this offset.
-fn read_to(offset: i64, mut picture: ClusterContents) -> ClusterContents {
-    picture
+fn read_to(offset: i64, mut contents: ClusterContents) -> ClusterContents {
+    contents
         .groups
         .insert("g".to_owned(), vec![Committed::at("t", 0, offset)]);
-    picture
+    contents
 }
 
 /// The offsets that the run gives the group `g`, by partition.
@@ -224,21 +224,21 @@ fn valid_offsets_stay_and_all_others_are_set_so_that_no_record_is_skipped() {
     let (one, two): (&[&[i32]], &[&[i32]]) = (&[&[1]], &[&[1], &[1]]);
     // Today's topic and offset; then what is set if the backup has the group at 50, and if it lacks the group.
     for (today, known, unknown) in [
-        (read_to(100, picture("a", one)), None, None),
-        (read_to(101, picture("a", one)), Some(100), Some(100)),
-        (read_to(7, picture("a", two)), Some(7), Some(7)),
-        (read_to(101, picture("a", two)), Some(100), Some(100)),
-        (read_to(7, picture("b", one)), Some(50), Some(0)),
-        (read_to(7, picture("b", two)), Some(50), Some(0)),
-        (picture("a", one), None, None),
-        (picture("b", one), Some(50), None),
+        (read_to(100, contents("a", one)), None, None),
+        (read_to(101, contents("a", one)), Some(100), Some(100)),
+        (read_to(7, contents("a", two)), Some(7), Some(7)),
+        (read_to(101, contents("a", two)), Some(100), Some(100)),
+        (read_to(7, contents("b", one)), Some(50), Some(0)),
+        (read_to(7, contents("b", two)), Some(50), Some(0)),
+        (contents("a", one), None, None),
+        (contents("b", one), Some(50), None),
         (ClusterContents::default(), Some(50), None),
     ] {
         let set = |with_groups, then: &ClusterContents| {
             let plan = chosen_with(with_groups, then, &today).0;
             due(&plan, GroupKind::Consumer).first().map(|(_, offset)| *offset)
         };
-        let (with, without) = (read_to(50, picture("a", one)), picture("a", one));
+        let (with, without) = (read_to(50, contents("a", one)), contents("a", one));
         assert_eq!((set(false, &with), set(false, &without)), (known, unknown), "{today:?}");
         assert_eq!(
             (set(true, &with), set(true, &without)),
@@ -250,13 +250,13 @@ fn valid_offsets_stay_and_all_others_are_set_so_that_no_record_is_skipped() {
 
 #[test]
 fn an_offset_of_the_backup_beyond_its_end_goes_back_too() {
-    let plan = chosen(&read_to(150, picture("a", &[&[1]])), &ClusterContents::default()).0;
+    let plan = chosen(&read_to(150, contents("a", &[&[1]])), &ClusterContents::default()).0;
     assert_eq!(due(&plan, GroupKind::Consumer), [(0, 100)]);
 }
 
 #[test]
 fn share_groups_of_a_deleted_topic_come_back_unasked() {
-    let mut then = read_to(150, picture("a", &[&[1]]));
+    let mut then = read_to(150, contents("a", &[&[1]]));
     then.shares = std::mem::take(&mut then.groups);
     assert_eq!(due(&chosen(&then, &then).0, GroupKind::Share), []);
 
@@ -278,7 +278,7 @@ fn a_share_group_forgets_what_it_has_acknowledged_only_if_records_go() {
         ("b", 20, 20, vec![(0, 0)]),
     ] {
         let today = changed(|topic| (topic.id, held(topic).replica.end) = (Some(id.to_owned()), end));
-        let mut plan = chosen(&picture("a", &[&[1]]), &today).0;
+        let mut plan = chosen(&contents("a", &[&[1]]), &today).0;
         let former = plan.topics.get_mut("t").unwrap().former.as_mut().unwrap();
         set_offset(&mut former.shares, "g", Committed::at("t", 0, start));
         assert_eq!(due(&plan, GroupKind::Share), set, "{id} {end} {start}");
@@ -288,8 +288,8 @@ fn a_share_group_forgets_what_it_has_acknowledged_only_if_records_go() {
 
 #[test]
 fn a_restored_group_keeps_no_offset_beyond_the_end_of_another_partition() {
-    let then = read_to(50, picture("a", &[&[1], &[1]]));
-    let mut today = read_to(101, picture("a", &[&[1], &[1]]));
+    let then = read_to(50, contents("a", &[&[1], &[1]]));
+    let mut today = read_to(101, contents("a", &[&[1], &[1]]));
     today.groups.get_mut("g").unwrap()[0].partition = 1;
     let (plan, _) = chosen_with(true, &then, &today);
     assert_eq!(due(&plan, GroupKind::Consumer), [(0, 50), (1, 100)]);
@@ -309,7 +309,11 @@ fn the_plan_has_the_time_from_which_retention_counts() {
 #[test]
 fn a_topic_is_set_aside_before_it_is_deleted_and_dropped_after_its_replacement_is_verified() {
     let (_, cluster, prior) = planned(&SEPARATE, &[1]);
-    let (topics, _) = chosen_with(true, &read_to(50, picture("a", &[&[1]])), &picture("b", &[&[2], &[2]]));
+    let (topics, _) = chosen_with(
+        true,
+        &read_to(50, contents("a", &[&[1]])),
+        &contents("b", &[&[2], &[2]]),
+    );
     assert_eq!(topics.names(), ["t"]);
     assert_eq!(topics.topics["t"].shape.suspended().config["retention.ms"], "-1");
     let run = RunId::at(Timestamp::UNIX_EPOCH);
@@ -388,7 +392,7 @@ fn no_group_stays_beyond_a_cut_and_the_plan_names_every_offset() {
         }];
     });
     then.groups = groups(&[("fast", 20), ("gone", 90)]);
-    let mut today = picture("a", &[&[1]]);
+    let mut today = contents("a", &[&[1]]);
     today.groups = groups(&[("fast", 100), ("new", 62), ("slow", 61)]);
 
     let (plan, told) = chosen(&then, &today);
@@ -453,7 +457,7 @@ fn a_cut_at_the_first_offset_keeps_nothing() {
 #[test]
 fn holders_are_those_of_the_deleted_topic_and_of_the_restored_one() {
     let then = changed(|topic| held(topic).replica.bytes = 500);
-    let (plan, _) = chosen(&then, &picture("b", &[&[2], &[2]]));
+    let (plan, _) = chosen(&then, &contents("b", &[&[2], &[2]]));
     assert_eq!(plan.holders(), [name(1), name(2)].into());
     assert_eq!([1, 2].map(|id| plan.bytes_on(&name(id))), [500, 0]);
     assert!(!plan.rewinds());
@@ -462,7 +466,10 @@ fn holders_are_those_of_the_deleted_topic_and_of_the_restored_one() {
 #[test]
 fn a_partition_is_sole_if_it_has_one_replica() {
     let is_sole = |replicas| {
-        chosen(&picture("a", &[replicas]), &ClusterContents::default()).0.topics["t"].partitions[0]
+        chosen(&contents("a", &[replicas]), &ClusterContents::default())
+            .0
+            .topics["t"]
+            .partitions[0]
             .1
             .is_sole
     };

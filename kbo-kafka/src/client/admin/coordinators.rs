@@ -44,8 +44,14 @@ impl Broker {
         }
     }
 
+    /// Makes the coordinator of a group, which this broker must be, write to its log. `partitions` is the number of such logs.
+    pub fn wake(&mut self, group: &str, partitions: usize) -> Result<(), ClientError> {
+        let neighbour = partition_of(group, partitions).and_then(|number| own_group(number, partitions));
+        neighbour.map_or(Ok(()), |neighbour| self.write_for(&neighbour))
+    }
+
     /// Makes the coordinator of a group write to its log. The group must be one of [`own_group`].
-    pub(crate) fn write_for(&mut self, group: &str) -> Result<(), ClientError> {
+    fn write_for(&mut self, group: &str) -> Result<(), ClientError> {
         let position = Position {
             offset: 0,
             metadata: String::new(),
@@ -55,14 +61,14 @@ impl Broker {
 }
 
 /// The partition of [`COMMITS`] that has a group. Kafka goes by Java's `String.hashCode`.
-pub(crate) fn partition_of(group: &str, partitions: usize) -> Option<usize> {
+fn partition_of(group: &str, partitions: usize) -> Option<usize> {
     let units = group.encode_utf16();
     let hash = units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
     (hash.checked_abs().unwrap_or(0).unsigned_abs() as usize).checked_rem(partitions)
 }
 
 /// The name of a group of kbo's own in a partition of [`COMMITS`].
-pub(crate) fn own_group(partition: usize, partitions: usize) -> Option<String> {
+fn own_group(partition: usize, partitions: usize) -> Option<String> {
     // Digits alone do not reach every partition if their number is a multiple of 31.
     let ends = (0..10_000).flat_map(|number| ('0'..='z').map(move |last| (number, last)));
     let mut names = ends.map(|(number, last)| format!("kbo-wake-{number}{last}"));

@@ -34,7 +34,7 @@ pub struct Fetched {
 
 impl Broker {
     /// Fetches without waiting for new records. Followers answer too (KIP-392).
-    pub(crate) fn fetch(&mut self, name: &PartitionName, fetch: Fetch) -> Result<Fetched, ClientError> {
+    pub fn fetch(&mut self, name: &PartitionName, fetch: Fetch) -> Result<Fetched, ClientError> {
         let (code, fetched) = self.fetch_with_code(name, fetch)?;
         self.check("Fetch", code, "").map(|()| fetched)
     }

@@ -114,7 +114,7 @@ impl Broker {
     }
 
     /// `host:port` of the broker that coordinates a group.
-    pub(crate) fn coordinator(&mut self, group: &str) -> Result<String, ClientError> {
+    pub fn coordinator(&mut self, group: &str) -> Result<String, ClientError> {
         let request = FindCoordinatorRequest::default().with_key(text(group));
         let (code, message, _id, address) =
             self.call(&request, |r, _| Ok((r.i16()?, owned(r)?, r.i32()?, address(r)?)))?;
@@ -175,7 +175,7 @@ impl Broker {
     }
 
     /// Reads a group's offsets at its coordinator: those in `topics`, or all.
-    pub(crate) fn committed(
+    pub fn committed(
         &mut self,
         group: &str,
         topics: Option<Vec<OffsetFetchRequestTopic>>,

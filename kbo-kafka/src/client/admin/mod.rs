@@ -10,13 +10,13 @@ mod groups;
 mod members;
 mod producers;
 mod protocols;
+mod readiness;
 mod serving;
 mod shares;
 mod topics;
 
 use std::collections::BTreeMap;
 
-pub(super) use coordinators::{own_group, partition_of};
 pub use fetch::{Fetch, Fetched};
 pub use groups::Position;
 use kafka_protocol::ResponseError;
@@ -28,7 +28,8 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::{Admin, PartitionName, TopicsAnswer};
 pub(crate) use producers::Registration;
 pub(super) use serving::{recipient, serve};
-pub(crate) use topics::{BROKER, CONSUMER, ClusterMetadata, DEBUGGER, TOPIC};
+pub use topics::{BROKER, TOPIC};
+pub(crate) use topics::{CONSUMER, ClusterMetadata, DEBUGGER};
 
 use super::connection::{Attempt, ClientError, Connection, common, refusal};
 use super::messages::{ApiRequest, ApiVersions};
@@ -55,7 +56,7 @@ pub(super) fn perform(
 }
 
 /// A connection on which kbo is logged in.
-pub(crate) struct Broker {
+pub struct Broker {
     connection: Connection,
     apis: ApiVersions,
     /// Its `node.id`, if the caller knows it.
@@ -153,7 +154,7 @@ impl Broker {
         let error = refusal(what, code, Some(message));
         Err(match known {
             ClusterAuthorizationFailed | GroupAuthorizationFailed | TopicAuthorizationFailed => {
-                ClientError::Failed(NodeError::new(NodeErrorKind::Refused, error.text()).hint(self.acls))
+                ClientError::Failed(NodeError::new(NodeErrorKind::Refused, error.to_string()).hint(self.acls))
             }
             _ => error,
         })

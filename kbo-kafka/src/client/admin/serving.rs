@@ -17,6 +17,7 @@ use super::producers::Registration;
 use super::topics::{CONSUMER, EARLIEST, LATEST};
 use super::{Broker, DEBUGGER, Position, TOPIC, owned, structs, text};
 use crate::client::connection::{Attempt, ClientError};
+use crate::client::wire::Malformed;
 
 const ACLS: &str = "kbo's principal needs DESCRIBE and ALTER_CONFIGS on the topics, and READ on them and their groups";
 
@@ -95,17 +96,20 @@ fn coordinated<'a>(
 }
 
 impl Broker {
-    /// Changes some settings of topics; `None` removes one. Returns error code, message and name of each topic.
-    pub(crate) fn alter<'t>(
+    /// Changes some settings of a [`TOPIC`] or a [`BROKER`](super::BROKER); `None` removes one.
+    pub fn change(
         &mut self,
-        topics: impl IntoIterator<Item = (&'t str, BTreeMap<String, Option<String>>)>,
-        dry_run: bool,
-    ) -> Result<Vec<(i16, String, String)>, ClientError> {
-        self.alter_of(TOPIC, topics, dry_run)
+        kind: i8,
+        name: &str,
+        settings: BTreeMap<String, Option<String>>,
+    ) -> Result<(), ClientError> {
+        let result = self.alter(kind, [(name, settings)], false)?.pop();
+        let (code, why, _) = result.ok_or(Malformed("it has no result"))?;
+        self.check("IncrementalAlterConfigs", code, &why)
     }
 
-    /// The same for resources of any type.
-    pub(crate) fn alter_of<'t>(
+    /// Returns error code, message and name of each resource.
+    fn alter<'t>(
         &mut self,
         kind: i8,
         names: impl IntoIterator<Item = (&'t str, BTreeMap<String, Option<String>>)>,
@@ -138,14 +142,18 @@ impl Broker {
         dry_run: bool,
     ) -> Result<BTreeMap<String, String>, ClientError> {
         let retention = |ms: &Option<i64>| [("retention.ms".to_owned(), ms.map(|ms| ms.to_string()))].into();
-        let results = self.alter(values.iter().map(|(topic, ms)| (&**topic, retention(ms))), dry_run)?;
+        let results = self.alter(
+            TOPIC,
+            values.iter().map(|(topic, ms)| (&**topic, retention(ms))),
+            dry_run,
+        )?;
         let mut refused = BTreeMap::new();
         for (code, message, topic) in results {
             let is_unknown = code == ResponseError::UnknownTopicOrPartition.code();
             match self.check("IncrementalAlterConfigs", code, &message) {
                 Err(_) if is_unknown && dry_run => {}
                 Err(error) if is_unknown || matches!(error, ClientError::Failed(_)) => {
-                    refused.insert(topic, error.text().to_owned());
+                    refused.insert(topic, error.to_string());
                 }
                 checked => checked?,
             }

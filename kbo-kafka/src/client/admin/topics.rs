@@ -33,8 +33,8 @@ const TIMEOUT: i32 = 8000;
 pub(crate) const CONSUMER: i32 = -1;
 pub(crate) const DEBUGGER: i32 = -2;
 /// The types of resources that have a configuration.
-pub(crate) const TOPIC: i8 = 2;
-pub(crate) const BROKER: i8 = 4;
+pub const TOPIC: i8 = 2;
+pub const BROKER: i8 = 4;
 /// The times that stand for the ends of a log.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
@@ -248,7 +248,7 @@ impl Broker {
         }
     }
 
-    pub(crate) fn config(&mut self, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
+    pub fn config(&mut self, name: &str, with_defaults: bool) -> Result<BTreeMap<String, String>, ClientError> {
         self.settings(TOPIC, name, with_defaults)
     }
 
@@ -259,7 +259,7 @@ impl Broker {
     }
 
     /// Those of a [`TOPIC`] or a [`BROKER`]. The broker without a name has what was set for all while they ran.
-    pub(crate) fn settings(
+    pub fn settings(
         &mut self,
         of: i8,
         name: &str,

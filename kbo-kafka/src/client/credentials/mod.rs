@@ -12,12 +12,13 @@ mod stores;
 use std::path::Path;
 
 use kbo_core::config::Mechanism;
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use source::Source;
 
 use super::jaas;
 use super::listener::{Protocol, client_auth_key};
-use super::sasl::{CREDENTIALS, Sasl, unsupported};
+use super::sasl::{CREDENTIALS, unsupported};
 use super::tls::KafkaAccess;
 use crate::settings::config::NodeKafkaConfig;
 use crate::settings::surroundings::Surroundings;

@@ -12,6 +12,7 @@ pub(crate) use fuzzing::read_server;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use kbo_core::config::Mechanism;
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::secret::{REDACTED, Secret};
 use scram::{Rejected, Scram};
@@ -25,43 +26,6 @@ const SASL_AUTHENTICATION_FAILED: i16 = 58;
 
 /// Maximum size of a login message in bytes. Normal ones have a few hundred.
 const LONGEST: u32 = 64 * 1024;
-
-/// Credentials for listeners with SASL.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sasl {
-    /// Mechanisms that these credentials are valid for, the best first.
-    pub mechanisms: Vec<Mechanism>,
-    /// The name with which to log in.
-    pub username: String,
-    /// Password of the user.
-    pub password: Secret,
-    /// Whether PLAIN may be used without TLS, which exposes the password on the network.
-    pub plain_in_clear: bool,
-}
-
-impl Sasl {
-    /// Creates credentials for `mechanism`; `None` for any mechanism that the listener offers. If PLAIN is requested
-    /// explicitly, it is also used without TLS.
-    pub fn new(mechanism: Option<Mechanism>, username: String, password: Secret) -> Self {
-        let mechanisms = match mechanism {
-            Some(one) => vec![one],
-            None => vec![Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain],
-        };
-        Self {
-            plain_in_clear: mechanism == Some(Mechanism::Plain),
-            mechanisms,
-            username,
-            password,
-        }
-    }
-
-    /// The mechanisms that may be used on a listener.
-    pub(crate) fn suitable(&self, is_encrypted: bool) -> Vec<Mechanism> {
-        let plain = is_encrypted || self.plain_in_clear;
-        let suits = |mechanism: &&Mechanism| **mechanism != Mechanism::Plain || plain;
-        self.mechanisms.iter().filter(suits).copied().collect()
-    }
-}
 
 /// Why a login failed.
 enum Denied {

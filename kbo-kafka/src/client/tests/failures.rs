@@ -18,7 +18,7 @@ use crate::settings::properties::parse_properties;
 
 async fn not_yet(port: u16) -> String {
     match broker(port).ask(KafkaQuestion::Partitions).await {
-        Ok(KafkaAnswer::NotYet(text)) => text,
+        Ok(KafkaAnswer::NotYet(text)) => text.to_string(),
         other => panic!("{other:?}"),
     }
 }
@@ -85,7 +85,7 @@ async fn silence_and_dripping_end_at_the_total_timeout() {
         let started = Instant::now();
         let answer = prober.ask(KafkaQuestion::Alive).await.unwrap();
         assert!(
-            matches!(&answer, KafkaAnswer::NotYet(text) if text.contains("no answer in time")),
+            matches!(&answer, KafkaAnswer::NotYet(text) if text.to_string().contains("no answer in time")),
             "{answer:?}"
         );
         assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
@@ -171,7 +171,7 @@ async fn while_the_surest_address_is_closed_a_stranger_at_another_is_no_verdict(
         panic!("{answer:?}")
     };
     assert!(
-        text.contains("127.0.0.2") && text.contains("not a Kafka response"),
+        text.to_string().contains("127.0.0.2") && text.to_string().contains("not a Kafka response"),
         "{text}"
     );
 }
@@ -184,7 +184,7 @@ async fn a_name_that_does_not_resolve_is_not_yet() {
         .await
         .unwrap();
     assert!(
-        matches!(&answer, KafkaAnswer::NotYet(text) if text.contains("no-such-host.invalid:1")),
+        matches!(&answer, KafkaAnswer::NotYet(text) if text.to_string().contains("no-such-host.invalid:1")),
         "{answer:?}"
     );
 }

@@ -342,7 +342,7 @@ async fn a_missing_right_is_an_error_and_a_passing_error_is_not_yet() {
     });
     let answer = controller(port).ask(KafkaQuestion::Quorum).await.unwrap();
     assert!(
-        matches!(&answer, KafkaAnswer::NotYet(text) if text.contains("said so")),
+        matches!(&answer, KafkaAnswer::NotYet(text) if text.to_string().contains("said so")),
         "{answer:?}"
     );
 }

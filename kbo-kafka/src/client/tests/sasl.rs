@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kbo_core::config::Mechanism;
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use openssl::base64::{decode_block, encode_block};
@@ -16,7 +17,6 @@ use super::certs::Identity;
 use super::prober;
 use crate::client::fake;
 use crate::client::fake::{Bytes, Handler, Reply, Request, api_versions, frame};
-use crate::client::sasl::Sasl;
 use crate::client::tls::KafkaAccess;
 
 /// A broker that accepts one user.

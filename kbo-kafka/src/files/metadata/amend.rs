@@ -159,7 +159,9 @@ impl RestingLog {
                 log.write_all_at(&missing.0, at).at("append to", &path)?;
                 (last, at) = self.tail(name, i64::MAX)?.ok_or_else(elsewhere)?;
             }
-            let image = read_in(&self.log_dir).map_err(Error::Damaged)?.ok_or_else(elsewhere)?;
+            let image = read_in(&self.log_dir)
+                .map_err(|why| Error::Damaged(why.0))?
+                .ok_or_else(elsewhere)?;
             let bytes = batches(&last, &records(&image, amendment));
             let written = log.write_all_at(&bytes, at).and_then(|()| log.sync_data());
             written.at("append to", &path)
@@ -170,7 +172,8 @@ impl RestingLog {
     /// A leader notes its epoch before it writes its first batch. Kafka would count appended records as part of that epoch.
     fn has_begun_epoch_after(&self, epoch: i32) -> Result<bool, Error> {
         let text = self.folder.read_small("leader-epoch-checkpoint", 32 << 20)?;
-        let epochs = Epochs::parse(&String::from_utf8_lossy(&text.unwrap_or_default())).map_err(Error::Damaged)?;
+        let epochs =
+            Epochs::parse(&String::from_utf8_lossy(&text.unwrap_or_default())).map_err(|why| Error::Damaged(why.0))?;
         Ok(epochs.last().is_some_and(|(last, _)| last > epoch))
     }
 

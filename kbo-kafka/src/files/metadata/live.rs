@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, Seek, SeekFrom};
 use std::path::Path;
 
+use kbo_core::flaw::Defect;
 use kbo_disk::regular;
 
 use super::{Image, covered, read_files};
@@ -15,7 +16,7 @@ const TRIES: usize = 3;
 ///
 /// # Errors
 /// Fails if a file cannot be read or is not part of a metadata log. The text names the file.
-pub fn read_in(log_dir: &Path) -> Result<Option<Image>, String> {
+pub fn read_in(log_dir: &Path) -> Result<Option<Image>, Defect> {
     let dir = log_dir.join("__cluster_metadata-0");
     let mut found = attempt(&dir);
     for _ in 1..TRIES {
@@ -27,7 +28,7 @@ pub fn read_in(log_dir: &Path) -> Result<Option<Image>, String> {
     found
 }
 
-fn attempt(dir: &Path) -> Result<Option<Image>, String> {
+fn attempt(dir: &Path) -> Result<Option<Image>, Defect> {
     let said = |error: io::Error| format!("{}: {error}", dir.display());
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
+use kbo_core::flaw::Defect;
 use kbo_disk::regular;
 
 use super::records::{self, Malformed, Mark, Reader};
@@ -25,7 +26,7 @@ pub struct Part<'a> {
 /// # Errors
 /// Fails if a file cannot be read or is not part of a metadata log. The text names the file. A truncated batch at the end
 /// of the last segment is not an error: an unclean stop leaves one.
-pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
+pub fn read(parts: &[Part<'_>]) -> Result<Image, Defect> {
     let mut image = Image {
         end: -1,
         ..Image::default()
@@ -47,7 +48,7 @@ pub fn read(parts: &[Part<'_>]) -> Result<Image, String> {
         .collect();
     segments.sort_by_key(|(base, _)| *base);
     if let Some(gap) = gap(parts.iter().map(|part| part.name)) {
-        return Err(gap);
+        return Err(gap.into());
     }
     // Segments that the snapshot covers completely are skipped.
     let first = segments.partition_point(|(base, _)| *base <= from).saturating_sub(1);
@@ -73,7 +74,7 @@ pub fn gap<'a>(names: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
 pub fn read_files<N: AsRef<str>, F: Copy, R: Read + 'static>(
     files: impl IntoIterator<Item = (N, F)>,
     open: impl Fn(F) -> io::Result<R> + Copy,
-) -> Result<Image, String> {
+) -> Result<Image, Defect> {
     let opener = |(name, file)| (name, move || Ok(Box::new(open(file)?) as Box<dyn Read>));
     let files: Vec<(N, _)> = files.into_iter().map(opener).collect();
     let parts = files.iter().map(|(name, open)| (name.as_ref(), open));
@@ -107,7 +108,7 @@ pub(super) fn base_of(name: &str) -> Option<i64> {
 }
 
 /// Applies all batches of a file. In a segment, `from` is the first offset that counts.
-fn file(image: &mut Image, part: &Part<'_>, from: Option<i64>) -> Result<(), String> {
+fn file(image: &mut Image, part: &Part<'_>, from: Option<i64>) -> Result<(), Defect> {
     let said = |why: &dyn std::fmt::Display| format!("{}: {why}", part.name);
     let mut input = io::BufReader::with_capacity(1 << 16, (part.open)().map_err(|error| said(&error))?);
     // The image before the current transaction, in case it is aborted.
@@ -121,14 +122,14 @@ fn file(image: &mut Image, part: &Part<'_>, from: Option<i64>) -> Result<(), Str
         let (header, mut batch) = (Header::parse(&head), head.to_vec());
         let total = usize::try_from(header.total).unwrap_or(usize::MAX);
         if header.magic != 2 || !(HEADER..=MAX_BATCH).contains(&total) {
-            return Err(said(&"it contains data that are not a record batch"));
+            return Err(said(&"it contains data that are not a record batch").into());
         }
         batch.resize(total, 0);
         if !fill(&mut input, &mut batch[HEADER..]).map_err(|error| said(&error))? {
             return Ok(());
         }
         if crc32c::crc32c(&batch[21..]) != header.crc {
-            return Err(said(&"the checksum of a record batch is wrong"));
+            return Err(said(&"the checksum of a record batch is wrong").into());
         }
         self::batch(image, &header, &batch, from, &mut before).map_err(|error| said(&error))?;
     }

@@ -49,10 +49,10 @@ pub struct OneNode {
 }
 
 impl OneNode {
-    /// `picture` has the replicas that the node gets.
-    pub fn of(mut image: Image, picture: &ClusterContents) -> Self {
+    /// `contents` has the replicas that the node gets.
+    pub fn of(mut image: Image, contents: &ClusterContents) -> Self {
         let topics = image.topics.iter().map(|(id, topic)| {
-            let held = |number| picture.topics.get(&topic.name)?.partitions.get(number)?.held.as_ref();
+            let held = |number| contents.topics.get(&topic.name)?.partitions.get(number)?.held.as_ref();
             let epochs = topic.partitions.iter().map(|(number, partition)| {
                 let logged = held(number).map_or(0, |held| held.replica.epoch);
                 (*number, partition.epoch.max(logged).saturating_add(1))
@@ -70,7 +70,7 @@ impl OneNode {
         image
             .features
             .retain(|name, level| *level > 0 && name != "eligible.leader.replicas.version");
-        let replicas = picture.topics.values().flat_map(|topic| topic.replicas());
+        let replicas = contents.topics.values().flat_map(|topic| topic.replicas());
         let producers = replicas.filter_map(|replica| replica.producer);
         let registered = image.brokers.values().flat_map(|broker| &broker.features);
         let supported = registered

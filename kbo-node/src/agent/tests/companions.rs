@@ -14,7 +14,7 @@ use super::*;
 use crate::data::{stage, swap};
 use crate::local::{ContainerEngine, Frozen, LocalNode};
 
-fn companion(data: &[PathBuf]) -> Companion {
+pub(super) fn companion(data: &[PathBuf]) -> Companion {
     let mut companion = Companion::new("db".parse().unwrap(), "b1");
     companion.data = data.iter().map(|dir| dir.display().to_string()).collect();
     companion

@@ -80,7 +80,7 @@ impl Conforming {
 
     fn dir(&self, dataset: Dataset) -> PathBuf {
         match dataset {
-            Dataset::Config => self.lab().config(),
+            Dataset::Config | Dataset::StreamsState => self.lab().config(),
             Dataset::Data => self.lab().data(),
         }
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kbo_core::manifest::{FileList, Hashed, Sha256};
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::node::{ArchiveReport, ContainerState, KafkaAnswer, NodeErrorKind, PartitionState};
 use kbo_core::secret::Secret;
-use kbo_kafka::client::sasl::Sasl;
 use kbo_transport::agent::proto::{
     Frame, Hello, MAGIC, MAX_DATA, MAX_MESSAGE, Open, Parts, ProtoError, Reply, Request, decode, encode, reply_frames,
 };
@@ -37,7 +37,7 @@ impl Carrier for Talker {
         Ok(AgentPipe {
             reader: Box::new(client_in),
             writer: Box::new(client_out),
-            complaints: Arc::new(|| "sudo: a password is required".to_owned()),
+            stderr_tail: Arc::new(|| "sudo: a password is required".to_owned()),
             paths: Vec::new(),
             engine_paths: Vec::new(),
             engine_socket: None,

@@ -11,6 +11,7 @@ use kbo_core::ids::RunId;
 use kbo_core::inventory::Dataset;
 use kbo_core::ports::node::Owner;
 use kbo_transport::SystemClock;
+use kbo_transport::agent::spec::NodeSpec;
 
 use crate::agent::lease_store::{DiskLeaseStore, last_line};
 
@@ -19,8 +20,12 @@ fn run(second: u8) -> RunId {
 }
 
 fn leases(folder: &Path, node: &str, holder: &str) -> Leases {
-    let shelf = DiskLeaseStore::new(node.parse().unwrap(), Some(folder.join(".kbo")));
-    Leases::new(Box::new(shelf), holder.to_owned(), Arc::new(SystemClock::default()))
+    let lease_store = DiskLeaseStore::new(node.parse().unwrap(), Some(folder.join(".kbo")));
+    Leases::new(
+        Box::new(lease_store),
+        holder.to_owned(),
+        Arc::new(SystemClock::default()),
+    )
 }
 
 /// Path of the lease of run 1 on node b1 that agent x holds.
@@ -67,7 +72,7 @@ fn a_lease_that_was_never_put_in_place_is_removed_unless_its_agent_may_be_at_it(
 async fn an_agent_still_tells_of_a_lease_that_it_has_abandoned_and_leaves_it_to_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let mut agent = leases(dir.path(), "b1", "x");
-    agent.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
+    agent.note(&run(2), GRACE, |pending| pending.start = true).unwrap();
     agent.abandon(&run(2));
     let facts = agent.facts().unwrap();
     assert!(
@@ -87,22 +92,22 @@ async fn a_living_lease_of_another_centre_is_not_taken_and_a_dead_one_is_adopted
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut two) = (leases(dir.path(), "b1", "x"), leases(dir.path(), "b1", "y"));
     one.set_owner(owner("theirs"));
-    one.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(2), GRACE, |pending| pending.start = true).unwrap();
     let claimant = Claimant {
         owner: Some(owner("mine")),
         runs: vec![run(1)],
     };
     let taken = two.take(&claimant).await.unwrap();
-    assert!(matches!(taken, Taken::ByAnother(duty) if duty.owner == Some(owner("theirs"))));
+    assert!(matches!(taken, Taken::ByAnother(pending) if pending.owner == Some(owner("theirs"))));
     assert!(one.is_ours(&run(2)));
     assert_eq!(two.adopt_dead(&claimant).await.unwrap(), []);
     assert!(two.facts().unwrap()[0].is_alive);
     drop(one);
     assert!(!two.facts().unwrap()[0].is_alive);
     assert_eq!(two.take(&claimant).await.unwrap(), Taken::Done);
-    assert!(two.duties().is_empty());
+    assert!(two.pending_undos().is_empty());
     assert_eq!(two.adopt_dead(&claimant).await.unwrap(), [run(2)]);
-    assert_eq!(two.duties()[0].owner, Some(owner("theirs")));
+    assert_eq!(two.pending_undos()[0].owner, Some(owner("theirs")));
 }
 
 #[tokio::test]
@@ -116,40 +121,63 @@ async fn a_run_of_the_same_store_is_in_the_way_only_while_its_window_is_open() {
         runs: vec![run(1)],
     };
     assert_eq!(two.take(&claimant).await.unwrap(), Taken::Done);
-    assert!(one.is_ours(&run(2)) && two.duties().is_empty());
-    one.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
+    assert!(one.is_ours(&run(2)) && two.pending_undos().is_empty());
+    one.note(&run(2), GRACE, |pending| pending.start = true).unwrap();
     assert_eq!(two.take(&claimant).await.unwrap(), Taken::Busy);
 }
 
 #[test]
 fn leases_of_version_0_1_0_are_read() {
     let line = r#"{"run":"20261122T030000Z","start":true,"stopping":false,"swapped":["data"],"grace":{"secs":120,"nanos":0},"wait_for":["c1:9093"]}"#;
-    let duty: PendingUndo = serde_json::from_str(line).unwrap();
-    assert!(duty.start && !duty.agreed && duty.owner.is_none());
-    assert_eq!(duty.stop_within, Duration::from_secs(600));
+    let pending: PendingUndo = serde_json::from_str(line).unwrap();
+    assert!(pending.start && !pending.agreed && pending.owner.is_none());
+    assert_eq!(pending.stop_within, Duration::from_secs(600));
+}
+
+#[tokio::test]
+async fn the_config_of_a_companion_in_a_lease_of_0_5_is_its_streams_state() {
+    let line = r#"{"run":"20261122T030001Z","start":true,"stopping":false,"swapped":["config","data"],"grace":{"secs":120,"nanos":0},"wait_for":[]}"#;
+    let of_companion = NodeSpec::of_companion(&super::companions::companion(&[]));
+    let of_node = NodeSpec {
+        companion: None,
+        ..of_companion.clone()
+    };
+    for (spec, meant) in [(of_companion, Dataset::StreamsState), (of_node, Dataset::Config)] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join(".kbo")).unwrap();
+        fs::write(file(dir.path()), format!("{line}\n")).unwrap();
+        let store = DiskLeaseStore::new("b1".parse().unwrap(), Some(dir.path().join(".kbo"))).recognising(&spec);
+        let mut heir = Leases::new(Box::new(store), "y".to_owned(), Arc::new(SystemClock::default()));
+        assert_eq!(heir.take(&ours()).await.unwrap(), Taken::Done);
+        let swapped = &heir.pending_undos()[0].swapped;
+        assert!(
+            swapped.len() == 2 && swapped.contains(&meant) && swapped.contains(&Dataset::Data),
+            "{swapped:?}"
+        );
+    }
 }
 
 #[test]
 fn a_lease_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let mut one = leases(dir.path(), "b1", "x");
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
     assert!(one.is_ours(&run(1)));
     one.drop_all();
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]
-async fn the_duty_goes_over_and_the_first_holder_notices() {
+async fn the_undo_goes_over_and_the_first_holder_notices() {
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut two) = (leases(dir.path(), "b1", "x"), leases(dir.path(), "b1", "y"));
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
-    one.note(&run(1), GRACE, |duty| duty.swapped = vec![Dataset::Data])
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.swapped = vec![Dataset::Data])
         .unwrap();
     assert_eq!(two.take(&ours()).await.unwrap(), Taken::Done);
     assert!(!one.is_ours(&run(1)) && !one.seize(&run(1)));
     assert!(two.is_ours(&run(1)));
-    assert!(two.duties()[0].start && two.duties()[0].swapped == [Dataset::Data]);
+    assert!(two.pending_undos()[0].start && two.pending_undos()[0].swapped == [Dataset::Data]);
     // When the first holder ends, the second one's lease must remain.
     one.drop_all();
     assert!(two.is_ours(&run(1)));
@@ -159,23 +187,23 @@ async fn the_duty_goes_over_and_the_first_holder_notices() {
 async fn nobody_takes_over_what_is_being_undone_unless_the_undoer_died() {
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut two) = (leases(dir.path(), "b1", "x"), leases(dir.path(), "b1", "y"));
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
     assert!(one.seize(&run(1)));
     assert_eq!(two.take(&ours()).await.unwrap(), Taken::Busy);
     drop(one);
     assert_eq!(two.take(&ours()).await.unwrap(), Taken::Done);
-    assert!(two.duties()[0].start);
+    assert!(two.pending_undos()[0].start);
 }
 
 #[tokio::test]
 async fn other_nodes_leases_in_the_same_folder_are_theirs() {
     let dir = tempfile::tempdir().unwrap();
     let mut one = leases(dir.path(), "b1.x", "x");
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
     for other in ["b1", "b2", "b1.x.y"] {
         let mut two = leases(dir.path(), other, "y");
         two.take(&ours()).await.unwrap();
-        assert!(two.duties().is_empty(), "{other}");
+        assert!(two.pending_undos().is_empty(), "{other}");
     }
     assert!(one.is_ours(&run(1)));
 }
@@ -184,13 +212,15 @@ async fn other_nodes_leases_in_the_same_folder_are_theirs() {
 async fn a_stop_under_way_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
     let (mut one, mut two) = (leases(dir.path(), "b1", "x"), leases(dir.path(), "b1", "y"));
-    one.note(&run(1), GRACE, |duty| (duty.start, duty.stopping) = (true, true))
-        .unwrap();
-    let claim = tokio::spawn(async move { two.take(&ours()).await.map(|_| two.duties()) });
+    one.note(&run(1), GRACE, |pending| {
+        (pending.start, pending.stopping) = (true, true)
+    })
+    .unwrap();
+    let claim = tokio::spawn(async move { two.take(&ours()).await.map(|_| two.pending_undos()) });
     // The claim runs on this thread, and does not yield between the rename and its wait for the stop.
     super::until("the lease is taken over", || !file(dir.path()).exists()).await;
     assert!(!claim.is_finished());
-    one.note(&run(1), GRACE, |duty| duty.stopping = false).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.stopping = false).unwrap();
     assert!(claim.await.unwrap().unwrap()[0].start);
 }
 
@@ -198,7 +228,7 @@ async fn a_stop_under_way_is_waited_for() {
 fn directories_above_are_not_made_for_a_lease_which_is_written_once_they_are_there() {
     let dir = tempfile::tempdir().unwrap();
     let mut one = leases(&dir.path().join("cluster"), "b1", "x");
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
     assert!(!dir.path().join("cluster").exists() && one.is_ours(&run(1)));
     fs::create_dir(dir.path().join("cluster")).unwrap();
     one.note(&run(1), GRACE, |_| {}).unwrap();
@@ -209,7 +239,7 @@ fn directories_above_are_not_made_for_a_lease_which_is_written_once_they_are_the
 fn a_torn_line_is_as_if_it_had_not_been_written() {
     let dir = tempfile::tempdir().unwrap();
     let mut one = leases(dir.path(), "b1", "x");
-    one.note(&run(1), GRACE, |duty| duty.start = true).unwrap();
+    one.note(&run(1), GRACE, |pending| pending.start = true).unwrap();
     let path = file(dir.path());
     OpenOptions::new()
         .append(true)
@@ -230,7 +260,7 @@ fn leases_of_the_dead_that_only_had_a_work_folder_do_not_keep_it() {
     drop(one);
     assert!(two.runs_of_others().unwrap().is_empty());
     let mut three = leases(dir.path(), "b1", "z");
-    three.note(&run(2), GRACE, |duty| duty.start = true).unwrap();
+    three.note(&run(2), GRACE, |pending| pending.start = true).unwrap();
     drop(three);
     assert_eq!(two.runs_of_others().unwrap(), [run(2)]);
 }
@@ -259,10 +289,13 @@ async fn a_standing_lease_of_version_0_1_0_is_adopted_with_all_that_it_has_to_un
         let mut leases = leases(dir.path(), node, "y");
         let run: RunId = "20261129T075513Z".parse().unwrap();
         assert_eq!(leases.adopt_dead(&ours()).await.unwrap(), std::slice::from_ref(&run));
-        let duty = leases.duties().remove(0);
-        assert_eq!((duty.run, duty.start, duty.stopping), (run, true, false));
-        assert_eq!(duty.swapped, [Dataset::Config, Dataset::Data]);
-        assert_eq!((duty.wait_for.len(), duty.owner, duty.agreed), (waits, None, false));
+        let pending = leases.pending_undos().remove(0);
+        assert_eq!((pending.run, pending.start, pending.stopping), (run, true, false));
+        assert_eq!(pending.swapped, [Dataset::Config, Dataset::Data]);
+        assert_eq!(
+            (pending.wait_for.len(), pending.owner, pending.agreed),
+            (waits, None, false)
+        );
     }
 }
 
@@ -303,9 +336,9 @@ async fn a_standing_lease_since_0_2_is_adopted_with_its_owner_and_its_container(
         fs::copy(golden.join(name), folder.join(name)).unwrap();
         let mut leases = leases(dir.path(), node, "y");
         assert_eq!(leases.adopt_dead(&ours()).await.unwrap().len(), 1);
-        let duty = leases.duties().remove(0);
-        assert_eq!((duty.start, duty.stopping, duty.agreed), (true, false, false));
-        assert_eq!(duty.swapped, swapped);
-        assert!(duty.owner.is_some() && duty.left.is_some());
+        let pending = leases.pending_undos().remove(0);
+        assert_eq!((pending.start, pending.stopping, pending.agreed), (true, false, false));
+        assert_eq!(pending.swapped, swapped);
+        assert!(pending.owner.is_some() && pending.left.is_some());
     }
 }

@@ -83,7 +83,7 @@ impl Carrier for TaskCarrier {
         Ok(AgentPipe {
             reader: Box::new(client_in),
             writer: Box::new(client_out),
-            complaints: Arc::new(|| "last words".to_owned()),
+            stderr_tail: Arc::new(|| "last words".to_owned()),
             paths: self.paths.clone(),
             engine_paths: Vec::new(),
             engine_socket: None,

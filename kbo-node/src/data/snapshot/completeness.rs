@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
+use kbo_core::flaw::Defect;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{DirSpec, Role};
 use kbo_core::ports::node::Holders;
@@ -158,7 +159,7 @@ fn shots(run: &RunId, dirs: &[DirSpec]) -> Result<Vec<DirSnapshot>, Error> {
 
 impl DirSnapshot {
     /// The state at the end of the metadata log.
-    fn image(&self) -> Result<Image, String> {
+    fn image(&self) -> Result<Image, Defect> {
         metadata::read_files(self.parts(), |entry| {
             let names = self.parts().map(|(name, _)| name);
             self.open(entry, metadata::covered(&self.live.join(&entry.path), names))

@@ -123,7 +123,7 @@ fn capture_all(spec: &DirSpec, live: &Path, layout: &Layout) -> Result<(Sorter, 
         Dataset::Data if found.iter().any(|entry| entry.text() == Some(rules::CLEAN_SHUTDOWN)) => {
             read_high_watermarks(live, &mut first.report.warnings)?
         }
-        Dataset::Data | Dataset::Config => None,
+        Dataset::Data | Dataset::Config | Dataset::StreamsState => None,
     };
     let is_loaded = found
         .iter()

@@ -8,7 +8,7 @@ use std::slice::from_ref;
 use kbo_core::ids::RunId;
 use kbo_core::inventory::{Dataset, DirSpec};
 use kbo_core::ports::node::{CleanReport, CleanRequest, KeptDir, NodeError, SwapOutcome, SwapRequest};
-use kbo_core::restore::streams::{STATE, StreamsState};
+use kbo_core::restore::streams::StreamsState;
 use kbo_disk::Error;
 use kbo_transport::agent::paths::innermost;
 use kbo_transport::engine_api::mounted::may_hold_state;
@@ -134,7 +134,7 @@ impl LocalNode {
 
     /// The directories that a swap of these datasets leaves to this module.
     async fn beside(&self, datasets: &[Dataset]) -> Result<Vec<DirSpec>, NodeError> {
-        if !datasets.contains(&STATE) {
+        if !datasets.contains(&Dataset::StreamsState) {
             return Ok(vec![]);
         }
         let mut dirs = self.find_state().await?.specs();

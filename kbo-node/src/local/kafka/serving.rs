@@ -71,7 +71,7 @@ impl LocalNode {
             images
                 .next()
                 .unwrap_or_else(|| Ok(Image::default()))
-                .map_err(Error::Damaged)
+                .map_err(|why| Error::Damaged(why.0))
         })
         .await
     }

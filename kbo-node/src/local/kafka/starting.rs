@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use kbo_core::inventory::Dataset;
-use kbo_core::ports::node::{KafkaAnswer, NodeContainer as _, NodeError};
+use kbo_core::ports::node::{Delay, KafkaAnswer, NodeContainer as _, NodeError};
 
 use crate::data::recovery;
 use crate::local::{LocalNode, blocking};
@@ -32,7 +32,7 @@ struct StartupLog {
 
 impl LocalNode {
     /// Why its Kafka does not serve yet, according to its log and its files.
-    pub(crate) async fn starting(&self, why: String) -> KafkaAnswer {
+    pub(crate) async fn starting(&self, why: Delay) -> KafkaAnswer {
         let said = tokio::time::timeout(BRIEFLY, self.runtime.said(&self.spec.container)).await;
         let said = said.ok().and_then(Result::ok);
         let StartupLog { mut loaded, reason } = said.map(|said| StartupLog::of(&said)).unwrap_or_default();
@@ -41,7 +41,7 @@ impl LocalNode {
             loaded = self.loaded().await.unwrap_or_default();
         }
         let why = match reason {
-            Some(reason) => format!("{reason} ({why})"),
+            Some(reason) => why.because(reason),
             None => why,
         };
         match loaded {

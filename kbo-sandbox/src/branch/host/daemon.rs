@@ -139,11 +139,11 @@ impl Daemon {
     pub(crate) fn start(
         &self,
         backup: &Unpacked,
-        wish: &BranchRequest,
+        wanted: &BranchRequest,
         entrance: &HostAddress,
     ) -> Result<Option<Server>, NodeError> {
-        self.gates(wish, entrance)?
-            .map(|gates| self.start_behind(gates, backup, wish))
+        self.gates(wanted, entrance)?
+            .map(|gates| self.start_behind(gates, backup, wanted))
             .transpose()
     }
 
@@ -151,19 +151,19 @@ impl Daemon {
         &self,
         gates: Arc<[Gate]>,
         backup: &Unpacked,
-        wish: &BranchRequest,
+        wanted: &BranchRequest,
     ) -> Result<Server, NodeError> {
         let java = self.java()?;
         self.with_room(backup.template.sizes().1, backup.settings.metadata.partitions())?
             .starting += 1;
-        let server = Server::start(java, backup, wish, gates);
+        let server = Server::start(java, backup, wanted, gates);
         self.registry.lock().starting -= 1;
         server
     }
 
-    fn gates(&self, wish: &BranchRequest, entrance: &HostAddress) -> Result<Option<Arc<[Gate]>>, NodeError> {
-        let (_runtime, mut ports, hostname) = (self.runtime.enter(), self.ports.lock(), wish.hostname.as_deref());
-        let first = match wish.port {
+    fn gates(&self, wanted: &BranchRequest, entrance: &HostAddress) -> Result<Option<Arc<[Gate]>>, NodeError> {
+        let (_runtime, mut ports, hostname) = (self.runtime.enter(), self.ports.lock(), wanted.hostname.as_deref());
+        let first = match wanted.port {
             None => ports.take(Instant::now()).map(|port| Gate::new(port, hostname)),
             Some(port) if entrance.forwarded.is_empty() => {
                 ports.vacate((entrance.address, port).into());
@@ -171,7 +171,7 @@ impl Daemon {
             }
             Some(port) => Some(Gate::behind_proxy(hostname.unwrap_or("127.0.0.1"), port, None)?),
         };
-        let second = wish
+        let second = wanted
             .alias
             .iter()
             .map(|alias| Gate::behind_proxy(&alias.hostname, alias.port, Some(alias.clone())));

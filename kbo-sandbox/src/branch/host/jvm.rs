@@ -77,7 +77,7 @@ impl Java {
             .unwrap_or_default();
         let (program, jars) = said.split_once('\n').ok_or_else(|| {
             NodeError::new(
-                NodeErrorKind::Refused,
+                NodeErrorKind::Declined,
                 "the image has no Java, or no jars of Kafka where images usually have them",
             )
             .hint("name another one with --image, such as apache/kafka of the same version")

@@ -84,7 +84,7 @@ impl From<Arc<Unpacked>> for CachedTemplate {
 pub(crate) struct Branch {
     pub(crate) server: Server,
     pub(crate) info: BranchInfo,
-    pub(crate) wish: BranchRequest,
+    pub(crate) wanted: BranchRequest,
     /// The key of its template.
     pub(crate) template: String,
     /// When its line has let go of it.
@@ -112,7 +112,7 @@ impl Branch {
     pub(crate) fn new(
         server: Server,
         (key, template): (&str, &TemplateInfo),
-        wish: BranchRequest,
+        wanted: BranchRequest,
         network: Option<String>,
     ) -> Self {
         let endpoint = |gate: &Gate| Endpoint {
@@ -122,16 +122,16 @@ impl Branch {
         };
         let info = BranchInfo {
             endpoints: server.gates.iter().map(endpoint).collect(),
-            name: format!("{}-{:.8}", wish.prefix, unique_tag()),
+            name: format!("{}-{:.8}", wanted.prefix, unique_tag()),
             address: server.gates[0].address().to_owned(),
-            alias: wish.alias.clone(),
+            alias: wanted.alias.clone(),
             network,
             cluster: template.cluster.clone(),
             backup: template.backup.clone(),
             state: BranchState::Running,
             created: Timestamp::now(),
             expires: None,
-            kept: wish.keep,
+            kept: wanted.keep,
             served: server.served.clone(),
             warnings: server.warnings.clone(),
             turned_away: vec![],
@@ -139,7 +139,7 @@ impl Branch {
         Self {
             server,
             info,
-            wish,
+            wanted,
             template: key.to_owned(),
             detached: None,
         }
@@ -147,9 +147,9 @@ impl Branch {
 
     /// The time until it expires, if it does.
     fn time_left(&self) -> Option<Duration> {
-        let detached = self.detached.filter(|_| !self.wish.keep)?;
+        let detached = self.detached.filter(|_| !self.wanted.keep)?;
         Some(
-            self.wish.idle.saturating_sub(
+            self.wanted.idle.saturating_sub(
                 self.server
                     .gates
                     .iter()
@@ -199,7 +199,7 @@ impl Registry {
     pub(crate) fn remove(&mut self, name: &str) -> Option<Server> {
         let Branch {
             server,
-            wish,
+            wanted,
             template,
             detached,
             ..
@@ -207,20 +207,20 @@ impl Registry {
         server.gates.iter().for_each(Gate::close);
         self.renew(
             &template,
-            &wish,
-            if wish.keep && detached.is_some() {
+            &wanted,
+            if wanted.keep && detached.is_some() {
                 Duration::MAX
             } else {
-                wish.idle
+                wanted.idle
             },
         );
         Some(server)
     }
 
     /// Notes that a template was in use just now, and keeps it for so long.
-    pub(crate) fn renew(&mut self, template: &str, wish: &BranchRequest, time: Duration) {
-        self.expiry.extend(wish.idle);
-        if let Some(template) = self.templates.get_mut(template).filter(|_| !wish.is_last) {
+    pub(crate) fn renew(&mut self, template: &str, wanted: &BranchRequest, time: Duration) {
+        self.expiry.extend(wanted.idle);
+        if let Some(template) = self.templates.get_mut(template).filter(|_| !wanted.is_last) {
             template.expiry.extend(time);
         }
     }

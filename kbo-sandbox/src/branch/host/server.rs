@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use kbo_core::restore::served::Served;
-use kbo_kafka::client::plain::Plain;
+use kbo_kafka::client::Client;
+use kbo_kafka::client::admin::{BROKER, Broker, TOPIC};
 use kbo_kafka::files::metadata;
 use kbo_transport::carriers::unique_tag;
 use parking_lot::Mutex;
@@ -49,7 +50,7 @@ impl Server {
     pub(crate) fn start(
         java: &Java,
         backup: &Unpacked,
-        wish: &BranchRequest,
+        wanted: &BranchRequest,
         gates: Arc<[Gate]>,
     ) -> Result<Self, NodeError> {
         let listeners @ [kafka, second, ..] = free_addresses().map_err(cannot("open a port"))?;
@@ -57,7 +58,7 @@ impl Server {
             gates,
             served: Served::default(),
             warnings: vec![],
-            asked: wish.settings.clone(),
+            asked: wanted.settings.clone(),
             adaptations: Arc::default(),
             folder: Path::new(ROOT).join(unique_tag()),
             listeners: [kafka, second],
@@ -67,20 +68,20 @@ impl Server {
         let (log_dir, file) = (server.folder.join("data"), server.file());
         let settings = backup
             .settings
-            .fitted(java.kafka_version().as_deref(), wish.lets_expire);
+            .fitted(java.kafka_version().as_deref(), wanted.lets_expire);
         let settings = settings.of_branch(
             &log_dir,
             &Vec::from_iter(server.gates.iter().map(Gate::address)),
             listeners,
         );
-        let settings = settings.with(&wish.settings);
+        let settings = settings.with(&wanted.settings);
         backup
             .template
             .link(&log_dir, &settings.metadata, Some(&backup.cluster_id))?;
         fs::write(&file, text(&settings.properties)).map_err(cannot("write Kafka's properties"))?;
 
         let jvm = server.jvm.insert(java.jvm_for(&file, settings.metadata.partitions())?);
-        jvm.start(&file, wish.patience)?;
+        jvm.start(&file, wanted.patience)?;
         // A proof that fails takes the processor from the start for which it waits.
         let pause = PAUSE * u32::try_from(settings.metadata.partitions() / 100).unwrap_or(1).max(1);
         let begun = Instant::now();
@@ -88,16 +89,16 @@ impl Server {
             match prove(backup, kafka) {
                 Ok(served) => break served,
                 Err(_) if !jvm.runs(&file) => return Err(jvm.failure("Kafka has ended while it started")),
-                Err(why) if begun.elapsed() > wish.patience => {
+                Err(why) if begun.elapsed() > wanted.patience => {
                     return Err(jvm.failure(&format!("Kafka does not serve the backup: {why}")));
                 }
                 Err(_) => std::thread::sleep(pause + begun.elapsed() / 20),
             }
         };
-        knows(kafka, &wish.settings)?;
+        knows(kafka, &wanted.settings)?;
         // Otherwise the first client would be told to ask again, which some do only after a second.
-        let (broker, begun) = (Plain::at(kafka), Instant::now());
-        while broker.warm_up(WARM_UP).is_err() && begun.elapsed() < WARM_UP {
+        let (broker, begun) = (Client::at(kafka).within(WARM_UP), Instant::now());
+        while broker.ask(Broker::warm_up).is_err() && begun.elapsed() < WARM_UP {
             if !jvm.runs(&file) {
                 return Err(jvm.failure("Kafka has ended while it started"));
             }
@@ -116,7 +117,7 @@ impl Server {
     }
 
     /// Lets clients in, unless [somebody has knocked](Gate::open).
-    pub(crate) fn open(&self, java: &Java, wish: &BranchRequest) -> Result<bool, NodeError> {
+    pub(crate) fn open(&self, java: &Java, wanted: &BranchRequest) -> Result<bool, NodeError> {
         let insists = java.kafka_version().as_deref().is_some_and(is_before_3_8);
         self.gates
             .iter()
@@ -130,7 +131,7 @@ impl Server {
                         *seen = size;
                     }
                 };
-                Ok(is_open && gate.open(kafka, wish.users.clone(), before_answer)?)
+                Ok(is_open && gate.open(kafka, wanted.users.clone(), before_answer)?)
             })
     }
 
@@ -139,7 +140,7 @@ impl Server {
     /// The broker applies changes in their order. So it has all once it shows a further one, which makes no difference to any client.
     pub(crate) fn settling(&self, patience: Duration) -> impl FnOnce() -> Result<Adaptations, NodeError> + use<> {
         const MARK: &str = "max.connection.creation.rate";
-        let (mut broker, adaptations) = (Plain::at(self.listeners[0]), Arc::clone(&self.adaptations));
+        let (broker, adaptations) = (Client::at(self.listeners[0]), Arc::clone(&self.adaptations));
         // Each mark makes the log longer, so none is like the last.
         let value =
             (u64::from(i32::MAX.cast_unsigned()) - metadata_size(&self.folder.join("data")) % (1 << 30)).to_string();
@@ -149,10 +150,15 @@ impl Server {
                 NodeError::new(NodeErrorKind::State, text)
             };
             broker
-                .set_for_brokers(MARK, &value)
-                .map_err(|error| failed(error.why))?;
+                .ask(|broker| broker.change(BROKER, "", [(MARK.to_owned(), Some(value.clone()))].into()))
+                .map_err(|error| failed(error.to_string()))?;
             let begun = Instant::now();
-            while broker.broker_settings("").map_err(|error| failed(error.why))?.get(MARK) != Some(&value) {
+            while broker
+                .ask(|broker| broker.settings(BROKER, "", true))
+                .map_err(|error| failed(error.to_string()))?
+                .get(MARK)
+                != Some(&value)
+            {
                 if begun.elapsed() > patience {
                     return Err(failed(format!("{} s have passed", patience.as_secs())));
                 }
@@ -224,15 +230,14 @@ fn free_addresses() -> std::io::Result<[SocketAddr; 4]> {
 }
 
 /// The restore's proof, once. It then removes the members that the backup has left in its groups, for which new consumers would wait.
-pub(crate) fn prove(backup: &Unpacked, kafka: SocketAddr) -> Result<Served, String> {
-    let broker = Plain::at(kafka);
-    let partitions = broker.partitions().map_err(|error| error.why)?;
-    if let Some(one) = partitions.iter().find(|one| one.leader < 0) {
-        return Err(format!("{}-{} has no leader", one.topic, one.partition));
+pub(crate) fn prove(backup: &Unpacked, kafka: SocketAddr) -> Result<Served, NodeError> {
+    let (broker, not_yet) = (Client::at(kafka), |why| NodeError::new(NodeErrorKind::State, why));
+    if let Some(one) = broker.ask(Broker::partitions)?.iter().find(|one| one.leader < 0) {
+        return Err(not_yet(format!("{}-{} has no leader", one.topic, one.partition)));
     }
-    let ask = |request| match broker.serve(&backup.cluster_id, &request) {
-        Ok(ServingAnswer::NotYet(why)) => Err(why),
-        answer => answer.map_err(|error| error.why),
+    let ask = |request| match broker.serve(&backup.cluster_id, &request)? {
+        ServingAnswer::NotYet(why) => Err(not_yet(why)),
+        answer => Ok(answer),
     };
     let served = backup.expectation.served_by(ask)?;
     ask(ServingRequest::Dismiss).map(|_| served)
@@ -243,13 +248,13 @@ pub(crate) fn knows(kafka: SocketAddr, asked: &Properties) -> Result<(), NodeErr
     if asked.is_empty() {
         return Ok(());
     }
-    let known = Plain::at(kafka).broker_settings("1");
-    let known = known.map_err(|error| NodeError::new(NodeErrorKind::State, error.why))?;
+    let known = Client::at(kafka).ask(|broker| broker.settings(BROKER, "1", true));
+    let known = known.map_err(|error| NodeError::new(NodeErrorKind::State, error.to_string()))?;
     asked
         .keys()
         .find(|key| known.get(*key).is_none_or(String::is_empty))
         .map_or(Ok(()), |key| {
-            let error = NodeError::new(NodeErrorKind::Refused, format!("this Kafka has no setting {key}"));
+            let error = NodeError::new(NodeErrorKind::Declined, format!("this Kafka has no setting {key}"));
             Err(error.hint("check the spelling; --set takes the settings of a broker, and not those of a topic"))
         })
 }
@@ -270,7 +275,7 @@ fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool, adaptations: 
     let Ok(Some(image)) = metadata::read_in(log_dir) else {
         return Some(());
     };
-    let mut broker = Plain::at(kafka);
+    let broker = Client::at(kafka);
     for (id, topic) in &image.topics {
         let asked = image.setup(&topic.name).min_isr.or(image.setup("").min_isr);
         if asked > Some(1)
@@ -285,12 +290,14 @@ fn lower_min_isr(log_dir: &Path, kafka: SocketAddr, insists: bool, adaptations: 
                 made: "1".to_owned(),
                 asked: image.setup(&topic.name).min_isr.map(|own| own.to_string()),
             });
-            broker.set(&topic.name, MIN_ISR, "1").ok()?;
+            broker
+                .ask(|broker| broker.change(TOPIC, &topic.name, [(MIN_ISR.to_owned(), Some("1".to_owned()))].into()))
+                .ok()?;
             // The controller has answered, and the broker follows within milliseconds.
             let mut looks = (0..200).inspect(|_| std::thread::sleep(PAUSE));
             looks.find(|_| {
                 broker
-                    .config(&topic.name)
+                    .ask(|broker| broker.config(&topic.name, true))
                     .is_ok_and(|config| config.get(MIN_ISR).is_some_and(|value| value == "1"))
             })?;
         }

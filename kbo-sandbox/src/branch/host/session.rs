@@ -64,7 +64,9 @@ impl Holder for Session<'_> {
         let done = Cell::new(0);
         let (progress, is_beyond) = (|bytes| done.set(bytes), || done.get() > request.raw_size);
         let unpacked = match request.dataset {
-            Dataset::Config => holder::unpack(&folder.0.join("nodes"), node, request, archive, &progress, &is_beyond),
+            Dataset::Config | Dataset::StreamsState => {
+                holder::unpack(&folder.0.join("nodes"), node, request, archive, &progress, &is_beyond)
+            }
             Dataset::Data => template
                 .unpack(request, archive, &progress, &is_beyond)
                 .map_err(NodeError::from),
@@ -129,7 +131,7 @@ impl Holder for Session<'_> {
             Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2)?),
             Order::Demand(entrance) => json!(self.demand(&entrance).map_err(cannot("open a port"))?),
             Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
-            Order::Start(wish, entrance) => json!(self.start(wish, &entrance)?),
+            Order::Start(wanted, entrance) => json!(self.start(wanted, &entrance)?),
             Order::Detach => json!(self.detach()?),
             Order::Settle => json!(self.settle()?),
             Order::Release => json!(self.release()),
@@ -289,15 +291,15 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn start(&mut self, mut wish: BranchRequest, entrance: &HostAddress) -> Result<Option<BranchInfo>, NodeError> {
+    fn start(&mut self, mut wanted: BranchRequest, entrance: &HostAddress) -> Result<Option<BranchInfo>, NodeError> {
         // Through a forwarded port, all clients are the engine.
-        wish.users.take_if(|_| !entrance.forwarded.is_empty());
+        wanted.users.take_if(|_| !entrance.forwarded.is_empty());
         let (host, backup) = (self.host, self.backup()?);
         // A spare with retention would lose records while it waits.
-        let has_spares = !wish.is_last && !wish.lets_expire && wish.port.is_none() && wish.alias.is_none();
-        let hostname = wish.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
+        let has_spares = !wanted.is_last && !wanted.lets_expire && wanted.port.is_none() && wanted.alias.is_none();
+        let hostname = wanted.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
         // If the start fails, the next attempt finds the template, and the user the container's log.
-        host.registry.lock().renew(&self.key, &wish, wish.idle);
+        host.registry.lock().renew(&self.key, &wanted, wanted.idle);
         let limit = Spares::limit(holder::room(ROOT)?.memory);
         drop(host.with_room(0, 0)?);
         let next_spare = || {
@@ -308,19 +310,19 @@ impl<'a> Session<'a> {
         let spare = std::iter::from_fn(next_spare)
             .filter_map(|spare| spare.join().ok()?)
             .find(|server| !server.is_lost())
-            .filter(|server| server.gates[0].address().starts_with(&hostname) && server.asked == wish.settings);
-        let server = match spare.map_or_else(|| host.start(backup, &wish, entrance), |spare| Ok(Some(spare)))? {
-            Some(server) if server.open(host.java()?, &wish)? => server,
+            .filter(|server| server.gates[0].address().starts_with(&hostname) && server.asked == wanted.settings);
+        let server = match spare.map_or_else(|| host.start(backup, &wanted, entrance), |spare| Ok(Some(spare)))? {
+            Some(server) if server.open(host.java()?, &wanted)? => server,
             _ => return Ok(None),
         };
 
         let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, host.registry.lock());
         if let Some(one) = registry.templates.get_mut(&self.key).filter(|_| has_spares && is_warm) {
-            let (backup, wish, entrance) = (Arc::clone(&one.backup), wish.clone(), entrance.clone());
+            let (backup, wanted, entrance) = (Arc::clone(&one.backup), wanted.clone(), entrance.clone());
             one.spares
-                .refill(move || host.start(&backup, &wish, &entrance).ok().flatten());
+                .refill(move || host.start(&backup, &wanted, &entrance).ok().flatten());
         }
-        let branch = Branch::new(server, (&self.key, &backup.info), wish, entrance.network.clone());
+        let branch = Branch::new(server, (&self.key, &backup.info), wanted, entrance.network.clone());
         let info = branch.info.clone();
         registry
             .branches
@@ -339,9 +341,9 @@ impl<'a> Session<'a> {
         let mut registry = self.host.registry.lock();
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
         branch.detached = branch.detached.map(|_| Instant::now());
-        let (gates, wish, key) = (
+        let (gates, wanted, key) = (
             Arc::clone(&branch.server.gates),
-            branch.wish.clone(),
+            branch.wanted.clone(),
             branch.template.clone(),
         );
         let backup = registry.templates.get(&key).map(|one| Arc::clone(&one.backup));
@@ -349,11 +351,11 @@ impl<'a> Session<'a> {
         let backup = backup.filter(|backup| backup.template.is_unchanged());
         let backup =
             backup.ok_or_else(|| failed("the template of the branch has changed").hint("start a new branch"))?;
-        let server = self.host.start_behind(gates, &backup, &wish)?;
+        let server = self.host.start_behind(gates, &backup, &wanted)?;
 
         let mut registry = self.host.registry.lock();
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
-        server.open(self.host.java()?, &wish)?;
+        server.open(self.host.java()?, &wanted)?;
         let old = std::mem::replace(&mut branch.server, server);
         let _ = std::thread::Builder::new().spawn(move || drop(old));
         Ok(branch.info())
@@ -362,7 +364,7 @@ impl<'a> Session<'a> {
     fn settle(&self) -> Result<Adaptations, NodeError> {
         let registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
-        let settling = branch.map(|branch| branch.server.settling(branch.wish.patience));
+        let settling = branch.map(|branch| branch.server.settling(branch.wanted.patience));
         drop(registry);
         settling.ok_or_else(removed)?()
     }

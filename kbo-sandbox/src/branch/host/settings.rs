@@ -190,7 +190,7 @@ impl Settings {
 pub(crate) fn prefix() -> Result<&'static str, NodeError> {
     if Path::new(IMAGE_DATA).exists() {
         let error = NodeError::new(
-            NodeErrorKind::Refused,
+            NodeErrorKind::Declined,
             "the image has the data of another backup already",
         );
         return Err(error.hint("name the image on which it is built with --image"));
@@ -198,7 +198,7 @@ pub(crate) fn prefix() -> Result<&'static str, NodeError> {
     let found = SCRIPTS.iter().find(|(script, _)| Path::new(script).exists());
     found.map(|(_, prefix)| *prefix).ok_or_else(|| {
         NodeError::new(
-            NodeErrorKind::Refused,
+            NodeErrorKind::Declined,
             "the image has none of the start scripts of Apache, Confluent and Bitnami",
         )
         .hint("name another one with --image, such as apache/kafka of the same version")

@@ -5,20 +5,21 @@ use std::collections::BTreeMap;
 use kbo_core::ports::node::NodeError;
 use kbo_core::rehearsal::{Commit, Rehearsal};
 use kbo_core::topics::COMMITS;
-use kbo_kafka::client::plain::{Plain, Unanswered};
+use kbo_kafka::client::ClientError::NotYet;
+use kbo_kafka::client::{Client, ClientError};
 
 use super::{Inquiry, Progress};
 
 impl Inquiry {
     pub(super) fn read_groups(
         &self,
-        brokers: &mut BTreeMap<i32, Plain>,
+        brokers: &BTreeMap<i32, Client>,
         rehearsal: &mut Rehearsal,
         progress: Progress<'_>,
     ) -> Result<Vec<String>, NodeError> {
         let (mut findings, mut patience) = (vec![], self.patience);
         for (group, commits) in &self.judge.expected.groups {
-            let compared = self.patiently(&mut patience, progress, || self.compare(brokers, group, commits))?;
+            let compared = self.retried(&mut patience, progress, || self.compare(brokers, group, commits))?;
             findings.extend(compared.err().map(|why| format!("group {group}: {why}")));
             rehearsal.groups += 1;
             progress(0);
@@ -26,16 +27,20 @@ impl Inquiry {
         Ok(findings)
     }
 
-    fn compare(&self, brokers: &mut BTreeMap<i32, Plain>, group: &str, commits: &[Commit]) -> Result<(), Unanswered> {
-        let not_yet = |why: String| Unanswered { why, may_pass: true };
-        let mut first = brokers
-            .first_entry()
-            .ok_or_else(|| not_yet("there is no broker".to_owned()))?;
-        let address = first.get_mut().coordinator(group)?;
+    fn compare(&self, brokers: &BTreeMap<i32, Client>, group: &str, commits: &[Commit]) -> Result<(), ClientError> {
+        let first = brokers
+            .values()
+            .next()
+            .ok_or_else(|| NotYet("there is no broker".to_owned()))?;
+        let address = first.ask(|broker| broker.coordinator(group))?;
         let member = self.members.iter().find(|member| member.address.to_string() == address);
-        let coordinator = member.and_then(|member| brokers.get_mut(&member.id));
-        let coordinator = coordinator.ok_or_else(|| not_yet(format!("its coordinator {address} is not started")))?;
-        let served = coordinator.committed(group)?;
+        let coordinator = member.and_then(|member| brokers.get(&member.id));
+        let coordinator = coordinator.ok_or_else(|| NotYet(format!("its coordinator {address} is not started")))?;
+        let served = coordinator.ask(|broker| broker.committed(group, None))?;
+        let served = served
+            .into_iter()
+            .map(|(name, position)| (name, position.offset))
+            .collect();
         let Some(finding) = commits.iter().find_map(|commit| commit.difference(&served)) else {
             return Ok(());
         };
@@ -46,7 +51,7 @@ impl Inquiry {
             .partitions
             .iter()
             .filter(|log| log.name.topic == COMMITS);
-        let _ = coordinator.wake(group, partitions.count());
-        Err(not_yet(finding))
+        let _ = coordinator.ask(|broker| broker.wake(group, partitions.count()));
+        Err(NotYet(finding))
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kbo_archive::topics::Tally;
 use kbo_core::ports::node::NodeError;
 use kbo_core::rehearsal::{Batches, Log, Rehearsal};
-use kbo_kafka::client::admin::{Fetch, Fetched};
-use kbo_kafka::client::plain::{Plain, Unanswered};
+use kbo_kafka::client::admin::{Broker, Fetch, Fetched};
+use kbo_kafka::client::{Client, ClientError};
 
 use super::{Files, Inquiry, Piece, Progress};
 
@@ -30,7 +30,7 @@ struct ReplicaReader<'a> {
     inquiry: &'a Inquiry,
     log: &'a Log,
     id: i32,
-    broker: &'a mut Plain,
+    broker: &'a Client,
     patience: &'a mut Duration,
     progress: Progress<'a>,
 }
@@ -39,14 +39,14 @@ impl Inquiry {
     /// Returns the findings, each with its partition.
     pub(super) fn read_partitions(
         &self,
-        brokers: &mut BTreeMap<i32, Plain>,
+        brokers: &BTreeMap<i32, Client>,
         rehearsal: &mut Rehearsal,
         progress: Progress<'_>,
     ) -> Result<Vec<(String, String)>, NodeError> {
         let (mut findings, mut patience) = (vec![], self.patience);
         for (log, files) in self.judge.expected.partitions.iter().zip(&self.files) {
             let mut most = 0;
-            for (&id, broker) in brokers.iter_mut().filter(|(id, _)| log.brokers.contains(id)) {
+            for (&id, broker) in brokers.iter().filter(|(id, _)| log.brokers.contains(id)) {
                 let patience = &mut patience;
                 let mut reader = ReplicaReader {
                     inquiry: self,
@@ -75,8 +75,8 @@ impl Inquiry {
 }
 
 /// Whether a reassignment that was under way has taken the replica from its broker.
-fn has_moved(log: &Log, id: i32, broker: &Plain) -> bool {
-    let mut partitions = broker.partitions().into_iter().flatten();
+fn has_moved(log: &Log, id: i32, broker: &Client) -> bool {
+    let mut partitions = broker.ask(Broker::partitions).into_iter().flatten();
     partitions.any(|state| {
         state.topic == log.name.topic && state.partition == log.name.number && !state.replicas.contains(&id)
     })
@@ -123,10 +123,12 @@ impl ReplicaReader<'_> {
             return Ok(());
         };
         let topic = &self.log.name.topic;
-        let config = self
-            .inquiry
-            .patiently(self.patience, self.progress, || self.broker.config(topic));
-        let config = config.map_err(Stop::Failed)?.map_err(Stop::Finding)?;
+        let config = self.inquiry.retried(self.patience, self.progress, || {
+            self.broker.ask(|broker| broker.config(topic, true))
+        });
+        let config = config
+            .map_err(Stop::Failed)?
+            .map_err(|error| Stop::Finding(error.to_string()))?;
 
         stop_at(self.inquiry.judge.early_deletion(topic, lost, &config))
     }
@@ -138,20 +140,16 @@ impl ReplicaReader<'_> {
             bytes,
             read_committed,
         };
-        let fetched = self
-            .inquiry
-            .patiently(self.patience, self.progress, || match self.broker.fetch(name, fetch) {
+        let fetched = self.inquiry.retried(self.patience, self.progress, || {
+            match self.broker.ask(|broker| broker.fetch(name, fetch)) {
                 // Followers learn the high watermark a moment later.
-                Ok(fetched) if fetched.end < wanted.end => Err(Unanswered {
-                    why: format!("it ends at offset {}", fetched.end),
-                    may_pass: true,
-                }),
-                Err(error) if has_moved(self.log, self.id, self.broker) => Err(Unanswered {
-                    may_pass: false,
-                    ..error
-                }),
+                Ok(fetched) if fetched.end < wanted.end => {
+                    Err(ClientError::NotYet(format!("it ends at offset {}", fetched.end)))
+                }
+                Err(error) if has_moved(self.log, self.id, self.broker) => Err(ClientError::Failed(error.into())),
                 fetched => fetched,
-            });
+            }
+        });
         let of = |why| format!("Kafka does not serve offset {offset}, though the backup has {wanted:?}: {why}");
         fetched.map_err(Stop::Failed)?.map_err(|why| Stop::Finding(of(why)))
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
-use kbo_kafka::client::plain::Plain;
+use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
+use kbo_kafka::client::Client;
+use kbo_kafka::client::admin::Broker;
 
 use super::{Inquiry, PAUSE, Progress};
 use crate::drill::logs;
@@ -15,7 +16,7 @@ impl Inquiry {
     /// has not happened.
     pub(super) fn operational(
         &self,
-        brokers: &BTreeMap<i32, Plain>,
+        brokers: &BTreeMap<i32, Client>,
         progress: Progress<'_>,
     ) -> Result<Vec<String>, NodeError> {
         let (mut deadline, mut fewest, mut loaded) = (Instant::now() + self.ready_timeout, usize::MAX, 0);
@@ -52,18 +53,19 @@ impl Inquiry {
     }
 
     /// What the cluster lacks, or why a broker does not serve.
-    fn look(&self, brokers: &BTreeMap<i32, Plain>) -> Result<Vec<String>, String> {
+    fn look(&self, brokers: &BTreeMap<i32, Client>) -> Result<Vec<String>, String> {
         let mut most = vec![];
         for (id, broker) in brokers {
-            let view = broker.partitions();
-            let view = view.map_err(|error| format!("{}: it does not serve: {}", self.judge.name(*id), error.why))?;
+            let view = broker.ask(Broker::partitions);
+            let view = view.map_err(|error| format!("{}: it does not serve: {error}", self.judge.name(*id)))?;
             most = std::cmp::max_by_key(most, self.judge.lacking(&view), Vec::len);
         }
         if let Some(broker) = brokers.values().next() {
-            let quorum = broker
-                .quorum()
-                .map_err(|error| format!("the quorum does not answer: {}", error.why))?;
-            most.extend(self.judge.lagging(&quorum));
+            match broker.ask(|broker| broker.answer(KafkaQuestion::Quorum)) {
+                Ok(KafkaAnswer::Quorum(quorum)) => most.extend(self.judge.lagging(&quorum)),
+                Ok(other) => return Err(format!("the quorum does not answer: it answers {other:?}")),
+                Err(error) => return Err(format!("the quorum does not answer: {error}")),
+            }
         }
         Ok(most)
     }

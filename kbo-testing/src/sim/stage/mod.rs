@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 
 use super::centre::Screen;
 use super::executor::{Group, Tasks};
+use super::lease_store::{Board, Seat};
 use super::line::{SILENCE, Wire};
 use super::scenario::{Fault, FaultKind, When, Who};
-use super::shelf::{Board, Seat};
 use crate::{FakeClock, FakeCluster, FakeHost, MemoryStore};
 
 /// The group of tasks without an owner.

@@ -1,11 +1,10 @@
 //! The message that opens a connection: the node to serve, and the client's existing claims on it.
 
 use kbo_core::agent::Standing;
-use kbo_core::config::Mechanism;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Companion, Dataset, DirSpec, Role, Runner};
+use kbo_core::ports::endpoints::Sasl;
 use kbo_core::secret::Secret;
-use kbo_kafka::client::sasl::Sasl;
 use kbo_kafka::client::tls::KafkaAccess;
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +27,7 @@ pub struct Open {
     key_pem: Option<String>,
     key_password: Option<String>,
     verify_hostname: bool,
-    sasl: Option<OpenSasl>,
+    sasl: Option<Sasl>,
     client_properties: Option<String>,
     engine_paths: Vec<(String, String)>,
     seen_paths: Vec<(String, String)>,
@@ -37,15 +36,6 @@ pub struct Open {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     companion: Option<Companion>,
     standing: Standing,
-}
-
-/// [`Sasl`] with the password in plain text.
-#[derive(Clone, Serialize, Deserialize)]
-struct OpenSasl {
-    mechanisms: Vec<Mechanism>,
-    username: String,
-    password: String,
-    plain_in_clear: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -86,12 +76,7 @@ impl From<&NodeSpec> for Open {
             key_pem: exposed(&spec.kafka.key_pem),
             key_password: exposed(&spec.kafka.key_password),
             verify_hostname: spec.kafka.verify_hostname,
-            sasl: spec.kafka.sasl.as_ref().map(|sasl| OpenSasl {
-                mechanisms: sasl.mechanisms.clone(),
-                username: sasl.username.clone(),
-                password: sasl.password.expose().to_owned(),
-                plain_in_clear: sasl.plain_in_clear,
-            }),
+            sasl: spec.kafka.sasl.clone(),
             client_properties: spec.kafka.client_properties.clone(),
             engine_paths: spec.engine_paths.clone(),
             seen_paths: spec.seen_paths.clone(),
@@ -133,12 +118,7 @@ impl From<Open> for NodeSpec {
                 key_pem: open.key_pem.map(Secret::new),
                 key_password: open.key_password.map(Secret::new),
                 verify_hostname: open.verify_hostname,
-                sasl: open.sasl.map(|sasl| Sasl {
-                    mechanisms: sasl.mechanisms,
-                    username: sasl.username,
-                    password: Secret::new(sasl.password),
-                    plain_in_clear: sasl.plain_in_clear,
-                }),
+                sasl: open.sasl,
                 client_properties: open.client_properties,
             },
             engine_paths: open.engine_paths,

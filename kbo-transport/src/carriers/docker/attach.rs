@@ -28,17 +28,17 @@ const LINGER: Duration = Duration::from_secs(2);
 /// nobody reads the output. `container` is given if its exit status is that of the process.
 pub(super) fn pipe(attached: AttachContainerResults, container: Option<(Docker, String)>) -> AgentPipe {
     let (sender, mut queue) = mpsc::channel(QUEUE);
-    let (AttachContainerResults { output, input }, complaints) = (attached, StderrTail::default());
-    let task = tokio::spawn(separate(output, sender, complaints.clone(), container));
+    let (AttachContainerResults { output, input }, stderr_tail) = (attached, StderrTail::default());
+    let task = tokio::spawn(separate(output, sender, stderr_tail.clone(), container));
     let reader = StreamReader::new(poll_fn(move |cx| queue.poll_recv(cx)));
     let writer = Writer { input, open: true };
-    AgentPipe::new(reader, writer, &complaints, Guard(task.abort_handle()))
+    AgentPipe::new(reader, writer, &stderr_tail, Guard(task.abort_handle()))
 }
 
 async fn separate(
     mut output: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
     sender: mpsc::Sender<io::Result<Bytes>>,
-    complaints: StderrTail,
+    stderr_tail: StderrTail,
     container: Option<(Docker, String)>,
 ) {
     let options = WaitContainerOptions {
@@ -57,7 +57,7 @@ async fn separate(
                         return;
                     }
                 }
-                Some(Ok(other)) => complaints.push(&other.into_bytes()),
+                Some(Ok(other)) => stderr_tail.push(&other.into_bytes()),
                 Some(Err(error)) => {
                     let error = io::Error::new(io::ErrorKind::ConnectionReset, format!("helper container: {error}"));
                     let _ = sender.send(Err(error)).await;
@@ -73,7 +73,7 @@ async fn separate(
     }
     // bollard reports a status other than 0 as an error.
     if let Some(Some(Err(Error::DockerContainerWaitError { code, .. }))) = status {
-        complaints.remark(&format!("(ended with status {code})"));
+        stderr_tail.remark(&format!("(ended with status {code})"));
     }
 }
 

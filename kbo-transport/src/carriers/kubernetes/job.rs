@@ -110,10 +110,10 @@ fn picked(object: &Value, fields: &[&str]) -> Value {
 }
 
 /// The mounts of Kafka's container that have the node's directories. The first one has the first log dir.
-pub(super) fn mounts<'a>(pod: &'a PodObject, charter: &JobSpec) -> Result<Vec<&'a Value>, NodeError> {
+pub(super) fn mounts<'a>(pod: &'a PodObject, job_spec: &JobSpec) -> Result<Vec<&'a Value>, NodeError> {
     let mut mounts = vec![];
-    for dir in charter.node.data.iter().chain(&charter.node.all_dirs()) {
-        let mount = pod.claimed(pod.container(&charter.container), dir).ok_or_else(|| {
+    for dir in job_spec.node.data.iter().chain(&job_spec.node.all_dirs()) {
+        let mount = pod.claimed(pod.container(&job_spec.container), dir).ok_or_else(|| {
             let text = format!(
                 "{dir} is in no PersistentVolumeClaim of the pod {}, so no other pod can reach it",
                 pod.name()
@@ -181,8 +181,8 @@ fn resources(pod: &PodObject, kafka: &Value, namespace: &Namespace) -> Value {
 }
 
 /// `env` and `envFrom`. Through them the agent sees the cluster id that the `next` pod will get, without a right to read Secrets.
-fn variables(next: &PodObject, charter: &JobSpec) -> (Vec<Value>, Vec<Value>) {
-    let mut env = vec![json!({ "name": JobSpec::VARIABLE, "value": literal(&json!(charter).to_string()) })];
+fn variables(next: &PodObject, job_spec: &JobSpec) -> (Vec<Value>, Vec<Value>) {
+    let mut env = vec![json!({ "name": JobSpec::VARIABLE, "value": literal(&json!(job_spec).to_string()) })];
     let mut env_from = vec![];
     let optional = |mut references: Value| {
         let all = references.as_object_mut().filter(|all| !all.is_empty())?;
@@ -190,7 +190,7 @@ fn variables(next: &PodObject, charter: &JobSpec) -> (Vec<Value>, Vec<Value>) {
             .for_each(|reference| reference["optional"] = json!(true));
         Some(references)
     };
-    for (place, source) in next.id_sources(&charter.container).into_iter().enumerate() {
+    for (place, source) in next.id_sources(&job_spec.container).into_iter().enumerate() {
         if let Some(from) = optional(picked(&source["valueFrom"], &["secretKeyRef", "configMapKeyRef"])) {
             env.push(json!({ "name": format!("{ID_PREFIX}{place}_{}", text(&source["name"])), "valueFrom": from }));
         } else if let Some(mut from) = optional(picked(source, &["secretRef", "configMapRef"])) {
@@ -205,11 +205,11 @@ fn variables(next: &PodObject, charter: &JobSpec) -> (Vec<Value>, Vec<Value>) {
 pub(super) fn manifest(
     pod: &PodObject,
     next: &PodObject,
-    charter: &JobSpec,
+    job_spec: &JobSpec,
     namespace: &Namespace,
     program: &HashedBinary,
 ) -> Result<Value, NodeError> {
-    let (kafka, claimed) = (pod.container(&charter.container), mounts(pod, charter)?);
+    let (kafka, claimed) = (pod.container(&job_spec.container), mounts(pod, job_spec)?);
     let mut cache = PathBuf::from_iter(claimed.first().map(|mount| text(&mount["mountPath"])));
     // Whatever kbo.toml says, the top of a claim may be a log dir, where Kafka does not start with a folder of any other name.
     cache.extend([WITHIN_LOG_DIR, ".kbo-agent"]);
@@ -225,9 +225,9 @@ pub(super) fn manifest(
         }
         mounts.push(mount);
     }
-    let ((mut outer, mut inner), (mut env, env_from)) = (security(pod, kafka), variables(next, charter));
+    let ((mut outer, mut inner), (mut env, env_from)) = (security(pod, kafka), variables(next, job_spec));
     env.push(cached_program(program, &cache));
-    if let Some(level) = &charter.drawn_level {
+    if let Some(level) = &job_spec.drawn_level {
         outer["seLinuxOptions"]["level"] = json!(level);
         // A container's options replace those of its pod.
         if let Some(own) = inner.get_mut("seLinuxOptions") {
@@ -262,7 +262,7 @@ pub(super) fn manifest(
         "containers": [container],
         "volumes": volumes,
         "securityContext": outer,
-        "serviceAccountName": charter.service_account,
+        "serviceAccountName": job_spec.service_account,
         "automountServiceAccountToken": true,
         "enableServiceLinks": false,
         "restartPolicy": "OnFailure",
@@ -281,7 +281,7 @@ pub(super) fn manifest(
     Ok(json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": { "name": charter.job, "labels": labels },
+        "metadata": { "name": job_spec.job, "labels": labels },
         "spec": {
             "backoffLimit": 20,
             "ttlSecondsAfterFinished": 0,

@@ -142,7 +142,7 @@ impl PodCarrier {
         }
     }
 
-    async fn charter(&self, job: &Job, pod: &PodObject) -> Result<JobSpec, NodeError> {
+    async fn job_spec(&self, job: &Job, pod: &PodObject) -> Result<JobSpec, NodeError> {
         let mut meant = Vec::from_iter(
             pod.containers()
                 .filter(|one| self.container.as_ref().is_none_or(|name| one["name"] == *name)),
@@ -174,13 +174,13 @@ impl PodCarrier {
         let (rights, pods) = tokio::join!(self.kubectl.check_rights(), self.pods());
         let (pod, next) = rights.and(pods)?;
         let arrival = async {
-            let charter = self.charter(job, &pod).await?;
+            let job_spec = self.job_spec(job, &pod).await?;
             let claims = Vec::from_iter(
-                job::mounts(&pod, &charter)?
+                job::mounts(&pod, &job_spec)?
                     .into_iter()
                     .filter_map(|mount| pod.claim(mount)),
             );
-            let manifest = job::manifest(&pod, &next, &charter, &self.kubectl.namespace, program)?;
+            let manifest = job::manifest(&pod, &next, &job_spec, &self.kubectl.namespace, program)?;
             arrival::of(&self.kubectl, &manifest, &claims).await
         };
         arrival.await.map_err(|error| {
@@ -211,16 +211,16 @@ impl PodCarrier {
             else {
                 break;
             };
-            let (mut output, complaints, mut line) = (BufReader::new(output), keep_last(errors), String::new());
+            let (mut output, stderr_tail, mut line) = (BufReader::new(output), keep_last(errors), String::new());
             let _ = timeout(CHECKS, (&mut output).take(100).read_line(&mut line)).await;
             match line.trim() {
                 "ready" => {
                     job.has_served.store(true, Ordering::Relaxed);
-                    return Ok(AgentPipe::new(output, input, &complaints, (child, job.clone())));
+                    return Ok(AgentPipe::new(output, input, &stderr_tail, (child, job.clone())));
                 }
                 "" => {
                     let _ = timeout(Duration::from_secs(1), child.wait()).await;
-                    let text = format!("kubectl exec into {pod} has failed: {}", complaints.text());
+                    let text = format!("kubectl exec into {pod} has failed: {}", stderr_tail.text());
                     return Err(NodeError::new(NodeErrorKind::Unreachable, text));
                 }
                 machine if program.misfit(machine).is_some() => {

@@ -88,15 +88,15 @@ pub fn key_is_encrypted(path: &Path) -> bool {
 /// # Errors
 ///
 /// Fails if the file cannot be read, or if others can read it.
-pub fn read_passphrase(path: &Path) -> Result<Secret, NodeError> {
+pub fn read_passphrase(path: &Path, what: &str) -> Result<Secret, NodeError> {
     let refused = |text: String| NodeError::new(NodeErrorKind::Refused, text);
     let shown = path.display();
     let text = kbo_disk::regular::read_given(path, LONGEST)
-        .map_err(|error| refused(format!("the passphrase file {shown} cannot be read: {error}")))?;
-    let meta = fs::metadata(path).map_err(|error| refused(format!("the passphrase file {shown}: {error}")))?;
+        .map_err(|error| refused(format!("the {what} file {shown} cannot be read: {error}")))?;
+    let meta = fs::metadata(path).map_err(|error| refused(format!("the {what} file {shown}: {error}")))?;
     if meta.uid() == rustix::process::getuid().as_raw() && meta.mode() & 0o077 != 0 {
         return Err(refused(format!(
-            "the passphrase file {shown} may be read by others (mode {:04o})",
+            "the {what} file {shown} may be read by others (mode {:04o})",
             meta.mode() & 0o7777
         ))
         .hint(format!("chmod 600 {}", super::quote::quote(&path.to_string_lossy()))));

@@ -221,12 +221,12 @@ impl Carrier for SshCarrier {
         let (link, wake) = Link::new().map_err(failed)?;
         // From here on, dropping the future ends the thread.
         let guard = Guard::new(Arc::clone(&link));
-        let complaints = StderrTail::default();
+        let stderr_tail = StderrTail::default();
         let (ready, is_ready) = oneshot::channel();
         let job = Job {
             settings: Arc::clone(&self.settings),
             link: Arc::clone(&link),
-            complaints: complaints.clone(),
+            stderr_tail: stderr_tail.clone(),
         };
         thread::Builder::new()
             .name(format!("ssh-{}", self.settings.host))
@@ -234,10 +234,10 @@ impl Carrier for SshCarrier {
             .map_err(failed)?;
         let died = || self.settings.error(NodeErrorKind::Unreachable, "the connection failed");
         Ok(match is_ready.await.map_err(|_| died())?? {
-            Streams::Builtin(reader, writer) => AgentPipe::new(reader, writer, &complaints, guard),
+            Streams::Builtin(reader, writer) => AgentPipe::new(reader, writer, &stderr_tail, guard),
             Streams::OpenSsh(socket, end) => {
                 let (reader, writer) = openssh::streams(socket, end).map_err(failed)?;
-                AgentPipe::new(reader, writer, &complaints, guard)
+                AgentPipe::new(reader, writer, &stderr_tail, guard)
             }
         })
     }
@@ -265,7 +265,7 @@ struct Opened {
 struct Job {
     settings: Arc<SshSettings>,
     link: Arc<Link>,
-    complaints: StderrTail,
+    stderr_tail: StderrTail,
 }
 
 impl Job {
@@ -280,7 +280,7 @@ impl Job {
             Some(Err(error)) => drop(ready.send(Err(error))),
             None => match self.prepare() {
                 Ok(opened) => {
-                    let (pump, (reader, writer)) = Pump::new(opened, &self.settings, self.link, wake, self.complaints);
+                    let (pump, (reader, writer)) = Pump::new(opened, &self.settings, self.link, wake, self.stderr_tail);
                     if ready.send(Ok(Streams::Builtin(reader, writer))).is_ok() {
                         pump.run();
                     }

@@ -70,7 +70,7 @@ pub(super) struct Pump {
     socket: Socket,
     link: Arc<Link>,
     sleeper: Sleeper,
-    complaints: StderrTail,
+    stderr_tail: StderrTail,
     peer: String,
     keepalive: Duration,
     idle: Duration,
@@ -104,7 +104,7 @@ impl Pump {
         settings: &SshSettings,
         link: Arc<Link>,
         sleeper: Sleeper,
-        complaints: StderrTail,
+        stderr_tail: StderrTail,
     ) -> (Self, (Reader, Writer)) {
         let chunk = (settings.window as usize / (2 * READ_QUEUE)).clamp(PACKET, READ_CHUNK);
         let (to_reader, from_pump) = mpsc::channel(READ_QUEUE);
@@ -125,7 +125,7 @@ impl Pump {
             socket: connection.socket,
             link,
             sleeper,
-            complaints,
+            stderr_tail,
             peer: settings.peer(),
             keepalive: settings.keepalive.max(SHORTEST_KEEPALIVE),
             idle: settings.idle_timeout,
@@ -256,7 +256,7 @@ impl Pump {
                     break;
                 }
                 Ok(n) => {
-                    self.complaints.push(&self.scratch[..n]);
+                    self.stderr_tail.push(&self.scratch[..n]);
                     moved = true;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -406,9 +406,9 @@ impl Pump {
         }
         // libssh2 also reports status 0 for a process that a signal ended.
         if let Some(signal) = self.channel.exit_signal().ok().and_then(|signal| signal.exit_signal) {
-            self.complaints.remark(&format!("(ended by signal {signal})"));
+            self.stderr_tail.remark(&format!("(ended by signal {signal})"));
         } else if let Ok(status @ 1..) = self.channel.exit_status() {
-            self.complaints.remark(&format!("(ended with status {status})"));
+            self.stderr_tail.remark(&format!("(ended with status {status})"));
         }
     }
 }

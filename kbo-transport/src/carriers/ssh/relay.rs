@@ -92,7 +92,7 @@ async fn connect(carrier: &SshCarrier) -> Result<(impl AsyncRead + AsyncWrite + 
             .unwrap_or(0)
             == 0
         {
-            let text = format!("{}: {}", carrier.describe(), (pipe.complaints)());
+            let text = format!("{}: {}", carrier.describe(), (pipe.stderr_tail)());
             let hint = "is an engine running there, and may this user use it ([ssh] become, [engine] socket)?";
             return Err(NodeError::new(NodeErrorKind::Engine, text).hint(hint));
         }

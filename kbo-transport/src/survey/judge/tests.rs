@@ -34,7 +34,7 @@ fn judged_with(seen: &InspectedContainer, files: &[(&str, &str)]) -> Result<Surv
         let judged = node(seen, &lent);
         let wanted = lent.wanted();
         if wanted.is_empty() {
-            return judged;
+            return judged.map_err(|error| error.to_string());
         }
         for path in wanted {
             let found = files.iter().chain([&own]).find(|(known, _)| *known == path);

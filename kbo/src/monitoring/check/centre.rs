@@ -20,7 +20,7 @@ pub(super) async fn findings(cluster: &Cluster) -> Result<Vec<Finding>, Error> {
         Err(error) => vec![Finding::refusal(format!("the store cannot be used: {}", chain(&error)))],
     };
     // A bucket has no permissions to look at.
-    let repository = config.storage.repository.as_ref();
+    let repository = config.storage.repository();
     if repository.is_some_and(|repository| repository.bucket.is_some())
         && findings.is_empty()
         && let Err(error) = cluster.catalog().try_writing().await
@@ -64,7 +64,7 @@ fn unwritable(config: &Config) -> Vec<Finding> {
             Some(Finding::refusal(text).hint(hint))
         })
     };
-    let of_backups = || match &storage.repository {
+    let of_backups = || match storage.repository() {
         None => first("cold", &storage.cold, "cluster/rotated"),
         Some(repository) if repository.bucket.is_some() => None,
         Some(repository) => first("repository", &repository.path, "locks data index snapshots"),

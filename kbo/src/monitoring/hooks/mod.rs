@@ -119,7 +119,7 @@ impl From<&Config> for Audience {
             patience: config.settings.store_timeout,
             hooks: config.hooks.clone(),
             metrics: config.metrics_textfile.clone(),
-            has_second: config.storage.second.is_some(),
+            has_second: config.storage.copy_target().is_some(),
             storage: Some(config.storage.clone()),
         }
     }
@@ -165,7 +165,7 @@ impl Cluster {
     /// Has the repository's process derive its key and read its backups while the agents start. Preflight asks again and reports errors,
     /// so this leaves out a bucket, whose requests cost money, and a command, which may ask a person.
     async fn preload_repository(&self) -> std::convert::Infallible {
-        if let Some(settings) = &self.config().storage.repository
+        if let Some(settings) = self.config().storage.repository()
             && settings.bucket.is_none()
             && !matches!(settings.password, Password::Command(_))
             && let Some(repository) = self.stores().get(StoreKind::Repository)

@@ -34,11 +34,11 @@ impl Cluster {
             backups: self.stores(),
             cluster: self.name(),
             configured: config.cluster_id.as_ref(),
-            has_second: config.storage.second.is_some(),
+            has_second: config.storage.copy_target().is_some(),
         };
         match &config.metrics_textfile {
             // The file describes the first repository.
-            _ if config.storage.is_on_second => Ok(()),
+            _ if !config.storage.includes_archives() => Ok(()),
             // A store that does not answer has been reported, and is not waited for again.
             Some(path) if source.store.is_there().await.unwrap_or(false) => write(path, &source, None).await,
             _ => Ok(()),

@@ -113,7 +113,7 @@ impl Space {
                 total(ours.filter_map(Listed::stored_bytes))
             });
         // What each backup has added says nothing of the total once older ones are deleted.
-        let (repository_bytes, stored_bytes) = match cluster.config().storage.repository {
+        let (repository_bytes, stored_bytes) = match cluster.config().storage.repository() {
             None => (None, archive_bytes),
             Some(_) => {
                 let stats = cluster.catalog().stats().await.or_warn(concerns, unknown);

@@ -89,11 +89,15 @@ impl Contents {
             .await
             .or_warn(concerns, &unread);
         let manifest = whole.as_ref().unwrap_or(abridged);
-        let picture = indexed(cluster, &manifest.id).await.unwrap_or_else(|error| {
+        let contents = indexed(cluster, &manifest.id).await.unwrap_or_else(|error| {
             concerns.push(format!("the topics of backup {} cannot be read: {error}", manifest.id));
             None
         });
-        concerns.extend(picture.iter().flat_map(|picture| replica_warnings(picture, &|_| true)));
+        concerns.extend(
+            contents
+                .iter()
+                .flat_map(|contents| replica_warnings(contents, &|_| true)),
+        );
         let nodes = manifest.nodes.iter().map(|node| Node {
             name: node.name.clone(),
             role: node.role,
@@ -108,8 +112,8 @@ impl Contents {
             raw_bytes: manifest.raw_bytes(),
             nodes: nodes.collect(),
             companions: companions(cluster, manifest, concerns),
-            topics: picture.as_ref().map(by_size),
-            groups: picture.map(|picture| picture.groups.len()),
+            topics: contents.as_ref().map(by_size),
+            groups: contents.map(|contents| contents.groups.len()),
         }
     }
 
@@ -183,8 +187,8 @@ async fn indexed(cluster: &Cluster, id: &BackupId) -> Result<Option<ClusterConte
     Ok(looking.await??)
 }
 
-fn by_size(picture: &ClusterContents) -> Vec<Topic> {
-    let topics = picture.topics.iter().filter(|(name, _)| !is_internal(name));
+fn by_size(contents: &ClusterContents) -> Vec<Topic> {
+    let topics = contents.topics.iter().filter(|(name, _)| !is_internal(name));
     let topics = topics.map(|(name, topic)| Topic {
         name: name.clone(),
         partitions: topic.partitions.len(),

@@ -314,7 +314,7 @@ fn config(file: &Path, request: &InstallRequest, home: Option<&Path>) -> Result<
         Error::usage(format!("the scheduled run cannot read its configuration: {error}"))
             .hint("variables that are set here do not apply to it")
     })?;
-    if request.kind == RunKind::Copy && config.storage.second.is_none() {
+    if request.kind == RunKind::Copy && config.storage.copy_target().is_none() {
         return Err(Error::no_second());
     }
     let settings = needs::shell_settings(&config, request.kind);

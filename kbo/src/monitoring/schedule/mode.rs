@@ -38,7 +38,7 @@ impl Schedules {
             );
         }
         // Root would write a repository's catalog into the store of the runs' user.
-        (config.storage.repository, config.storage.second) = (None, None);
+        config.storage.repositories.clear();
         // No run can ask for a passphrase either.
         let kbo = cluster
             .like_this(config)

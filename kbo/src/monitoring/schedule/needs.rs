@@ -13,7 +13,7 @@ use kbo_disk::mounts::written_for;
 /// The repositories that the runs open. A backup must not depend on the second one's disk.
 pub(super) fn repositories(config: &Config, kind: RunKind) -> impl Iterator<Item = &Repository> {
     let count = if kind == RunKind::Copy { 2 } else { 1 };
-    config.storage.repositories().take(count)
+    config.storage.repositories.iter().take(count).map(|one| &one.settings)
 }
 
 /// The nodes and companions on this machine that the runs work on.

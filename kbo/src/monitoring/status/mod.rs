@@ -197,7 +197,7 @@ impl Drop for Query<'_> {
 
 /// Asks the second repository, if there is one.
 pub(crate) async fn second(cluster: &Cluster, now: Timestamp, warnings: &mut Vec<String>) -> Option<SecondStatus> {
-    cluster.config().storage.second.as_ref()?;
+    cluster.config().storage.copy_target()?;
     let _query = Query::begin(cluster, "asking the second repository".to_owned());
     cluster.catalog().second_status(now, warnings).await
 }

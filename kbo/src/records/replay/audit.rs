@@ -95,8 +95,8 @@ impl Replayer<'_> {
         for &(partition, offset) in places {
             ranges.entry(partition).or_insert(offset..offset).end = offset.saturating_add(1);
         }
-        let mut picture = self.only(&ranges.keys().copied().collect::<Vec<_>>());
-        for (number, partition) in picture.topics.values_mut().flat_map(|topic| &mut topic.partitions) {
+        let mut contents = self.only(&ranges.keys().copied().collect::<Vec<_>>());
+        for (number, partition) in contents.topics.values_mut().flat_map(|topic| &mut topic.partitions) {
             if let Some(held) = &mut partition.held {
                 (held.replica.start, held.replica.end) = (ranges[number].start, ranges[number].end);
             }
@@ -112,7 +112,7 @@ impl Replayer<'_> {
             }
             Ok(found.len() < places.len())
         };
-        cat(self.backup, &picture, &self.chosen(), &watch, &mut take)?;
+        cat(self.backup, &contents, &self.chosen(), &watch, &mut take)?;
         Ok(found)
     }
 

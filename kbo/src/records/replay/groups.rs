@@ -13,9 +13,9 @@ use crate::Error;
 pub(super) type ByGroup<'a, T> = BTreeMap<&'a str, BTreeMap<i32, T>>;
 
 /// The offsets that groups have committed in the replayed partitions; none unless they are asked for.
-pub(super) fn committed<'a>(picture: &'a ClusterContents, replay: &Replay) -> ByGroup<'a, &'a Committed> {
+pub(super) fn committed<'a>(contents: &'a ClusterContents, replay: &Replay) -> ByGroup<'a, &'a Committed> {
     let mut groups = ByGroup::new();
-    for (group, all) in picture.groups.iter().filter(|_| replay.groups) {
+    for (group, all) in contents.groups.iter().filter(|_| replay.groups) {
         for one in all
             .iter()
             .filter(|one| one.topic == replay.topic && replay.reads(one.partition) && one.offset >= 0)

@@ -162,7 +162,7 @@ pub struct Reached {
 }
 
 impl Cluster {
-    /// Writes records of one of this cluster's backups to `target`, or continues to. `picture` is that of the backup.
+    /// Writes records of one of this cluster's backups to `target`, or continues to. `contents` is that of the backup.
     ///
     /// ```no_run
     /// use kbo::replay::{Replay, Target};
@@ -180,13 +180,13 @@ impl Cluster {
     pub async fn replay(
         &self,
         backup: Arc<dyn Opened>,
-        picture: ClusterContents,
+        contents: ClusterContents,
         replay: Replay,
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
         let in_store = self.config().storage.cold.join(".kbo/replays");
-        replay.run(backup, picture, in_store, target, watch).await
+        replay.run(backup, contents, in_store, target, watch).await
     }
 }
 
@@ -195,7 +195,7 @@ impl Replay {
     pub(crate) async fn run(
         self,
         backup: Arc<dyn Opened>,
-        mut picture: ClusterContents,
+        mut contents: ClusterContents,
         maps: PathBuf,
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
@@ -206,12 +206,12 @@ impl Replay {
                 progress: &|_, _| {},
                 cancel: &|| target.cancel.is_asked(),
             };
-            find_decided(&*backup, &mut picture, std::slice::from_ref(&replay.topic), &reading)?;
+            find_decided(&*backup, &mut contents, std::slice::from_ref(&replay.topic), &reading)?;
             let run = Replayer {
                 replay: &replay,
                 backup: &*backup,
-                picture: &picture,
-                topic: replay.check(&picture)?,
+                contents: &contents,
+                topic: replay.check(&contents)?,
                 to: replay.target(),
                 target: &target,
                 watch: &watch,
@@ -228,9 +228,9 @@ impl Replay {
     /// # Errors
     /// Fails if the backup lacks what is asked for, or no topic can be like that.
     #[doc(hidden)]
-    pub fn check<'a>(&self, picture: &'a ClusterContents) -> Result<&'a Topic, Error> {
+    pub fn check<'a>(&self, contents: &'a ClusterContents) -> Result<&'a Topic, Error> {
         let (name, to) = (&self.topic, self.target());
-        let topic = picture
+        let topic = contents
             .topics
             .get(name)
             .ok_or_else(|| Error::usage(format!("the backup has no topic {name}")))?;

@@ -27,7 +27,7 @@ const READERS: usize = 6;
 pub(super) struct Replayer<'a> {
     pub(super) replay: &'a Replay,
     pub(super) backup: &'a dyn Opened,
-    pub(super) picture: &'a ClusterContents,
+    pub(super) contents: &'a ClusterContents,
     /// The topic in the backup, and the name of the one in the cluster.
     pub(super) topic: &'a Topic,
     pub(super) to: &'a str,
@@ -233,7 +233,7 @@ impl Replayer<'_> {
         is_audited: bool,
     ) -> Result<(), Error> {
         self.verify(map, settings, may_repeat)?;
-        if !is_audited && !groups::committed(self.picture, self.replay).is_empty() {
+        if !is_audited && !groups::committed(self.contents, self.replay).is_empty() {
             match self.audit(map)? {
                 Audit::All => {}
                 Audit::Some(place) => return Err(self.lost(Outcome::Failed, map, place)),
@@ -300,7 +300,7 @@ impl Replayer<'_> {
 
     /// Sets every group that can be set, each of them once: its consumers may have moved on since.
     fn set_groups(&mut self, map: &mut Map) -> Result<(), Error> {
-        let mut committed = groups::committed(self.picture, self.replay);
+        let mut committed = groups::committed(self.contents, self.replay);
         let is_spread = self.replay.partitions.is_some();
         if committed.is_empty() {
             self.warn(format!(

@@ -114,9 +114,10 @@ impl Target {
                     "interrupted before anything was touched",
                 ));
             }
-            match listener
-                .and_then(|entrance| Remote::enter(entrance, cancel.clone()).map_err(|error| of_kafka(error).message))
-            {
+            let entered = listener
+                .map_err(|error| error.message)
+                .and_then(|endpoint| Remote::enter(endpoint, cancel.clone()).map_err(|error| of_kafka(error).message));
+            match entered {
                 Ok(remote) if entrances.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
                     return Ok(Self {
                         remote,

@@ -88,7 +88,7 @@ impl Replayer<'_> {
 
     /// Whether an earlier replay has left something to do. Groups can be asked for afterwards.
     fn continues(&self, map: &Map) -> bool {
-        let groups = groups::committed(self.picture, self.replay);
+        let groups = groups::committed(self.contents, self.replay);
         !map.is_done || groups.keys().any(|group| !map.groups.contains(*group))
     }
 
@@ -198,7 +198,7 @@ impl Replayer<'_> {
     /// Refuses to move a group to the replayed records if it has not read those that the partitions had `before`. Some groups are `set`.
     fn skips_nothing(&self, before: &[Range<i64>], set: &BTreeSet<String>) -> Result<(), Error> {
         let (to, is_spread) = (self.to, self.replay.partitions.is_some());
-        for (group, moved) in groups::committed(self.picture, self.replay) {
+        for (group, moved) in groups::committed(self.contents, self.replay) {
             if set.contains(group) || before.iter().all(Range::is_empty) {
                 continue;
             }

@@ -16,7 +16,7 @@ const LOOKED_AT: usize = 50;
 
 impl Cluster {
     /// Refusals for those of the topics that have no records in a backup that was chosen as `latest` or `latest~N`, but have some in an
-    /// earlier one. `picture` is that of the backup. The plan of a restore has them already.
+    /// earlier one. `contents` is that of the backup. The plan of a restore has them already.
     ///
     /// ```no_run
     /// # async fn example(cluster: kbo::Cluster) -> Result<(), Box<dyn std::error::Error>> {
@@ -33,23 +33,23 @@ impl Cluster {
     pub async fn emptied(
         &self,
         backup: &Backup,
-        picture: &ClusterContents,
+        contents: &ClusterContents,
         topics: &[String],
     ) -> Result<Vec<Finding>, Error> {
-        let mut sought = Vec::from_iter(topics.iter().filter(|name| !has_records(picture, name)));
+        let mut sought = Vec::from_iter(topics.iter().filter(|name| !has_records(contents, name)));
         if !backup.is_latest || sought.is_empty() {
             return Ok(vec![]);
         }
         let mut refusals = vec![];
         for (number, id) in self.backups_before(&backup.id).await?.iter().rev().enumerate() {
-            sought.retain(|name| number < LOOKED_AT || picture.topics.contains_key(*name));
+            sought.retain(|name| number < LOOKED_AT || contents.topics.contains_key(*name));
             if sought.is_empty() {
                 break;
             }
             match self.read_backup(id, |opened, watch| look(opened, watch)).await {
                 Ok(earlier) => {
                     let found = sought.extract_if(.., |name| has_records(&earlier, name));
-                    refusals.extend(found.map(|name| refusal(name, picture, &backup.id, id)));
+                    refusals.extend(found.map(|name| refusal(name, contents, &backup.id, id)));
                 }
                 Err(error) if error.outcome == Outcome::Interrupted => return Err(error),
                 Err(error) => tracing::warn!("the backup {id} is passed over: {error}"),
@@ -87,13 +87,17 @@ impl Plan {
     }
 }
 
-fn has_records(picture: &ClusterContents, topic: &str) -> bool {
-    let mut replicas = picture.topics.get(topic).into_iter().flat_map(|topic| topic.replicas());
+fn has_records(contents: &ClusterContents, topic: &str) -> bool {
+    let mut replicas = contents
+        .topics
+        .get(topic)
+        .into_iter()
+        .flat_map(|topic| topic.replicas());
     replicas.any(|replica| replica.records > 0 && replica.start < replica.end)
 }
 
-fn refusal(topic: &str, picture: &ClusterContents, chosen: &BackupId, earlier: &BackupId) -> Finding {
-    let (state, otherwise) = if picture.topics.contains_key(topic) {
+fn refusal(topic: &str, contents: &ClusterContents, chosen: &BackupId, earlier: &BackupId) -> Finding {
+    let (state, otherwise) = if contents.topics.contains_key(topic) {
         ("is empty", format!(", or with {chosen} if you want the empty topic"))
     } else {
         ("is missing", String::new())

@@ -73,7 +73,7 @@ pub(super) fn on_the_centre(original: &Config, copy: &Config) -> Vec<Finding> {
             .unwrap_or_else(|_| path.to_owned())
     };
     let stores = |config: &Config| -> Vec<PathBuf> {
-        let repositories = config.storage.repositories().map(|repository| &repository.path);
+        let repositories = config.storage.repositories.iter().map(|one| &one.settings.path);
         repositories
             .chain([&config.storage.cold])
             .map(|path| real(path))

@@ -67,7 +67,7 @@ impl Request<'_> {
             match self.trial(cluster, &id).await {
                 Ok(Trial::Compacted) => backups.truncate(middle),
                 Ok(Trial::TooOld) => backups = backups.split_off(middle),
-                Ok(Trial::Fit(picture)) => (newest, backups) = (Some((id, picture)), backups.split_off(middle)),
+                Ok(Trial::Fit(contents)) => (newest, backups) = (Some((id, contents)), backups.split_off(middle)),
                 Ok(Trial::Degraded) => {}
                 Err(error) => tracing::warn!("the backup {id} is passed over: {error}"),
             }
@@ -79,19 +79,19 @@ impl Request<'_> {
         let (topics, until) = (self.topics.to_vec(), self.until.clone());
         let wanted = ids(self.then, &topics);
         let reading = cluster.read_backup(id, move |opened, watch| {
-            let mut picture = look(opened, watch)?;
-            if ids(&picture, &topics) != wanted {
+            let mut contents = look(opened, watch)?;
+            if ids(&contents, &topics) != wanted {
                 return Ok(Trial::TooOld);
             }
-            let known = topics.iter().filter_map(|name| picture.topics.get(name));
+            let known = topics.iter().filter_map(|name| contents.topics.get(name));
             let mut partitions = known.flat_map(|topic| topic.partitions.values());
             if !partitions.all(|partition| partition.held.as_ref().is_some_and(|held| held.is_in_sync)) {
                 return Ok(Trial::Degraded);
             }
-            find_decided(opened, &mut picture, &topics, watch)?;
-            Ok(match rewind(opened, &mut picture, &topics, &until, watch)? {
+            find_decided(opened, &mut contents, &topics, watch)?;
+            Ok(match rewind(opened, &mut contents, &topics, &until, watch)? {
                 rewound if refuses(&rewound.findings) => Trial::TooOld,
-                rewound if rewound.compacted.is_empty() => Trial::Fit(picture),
+                rewound if rewound.compacted.is_empty() => Trial::Fit(contents),
                 _ => Trial::Compacted,
             })
         });
@@ -114,6 +114,9 @@ impl Request<'_> {
     }
 }
 
-fn ids(picture: &ClusterContents, topics: &[String]) -> Vec<Option<String>> {
-    topics.iter().map(|name| picture.topics.get(name)?.id.clone()).collect()
+fn ids(contents: &ClusterContents, topics: &[String]) -> Vec<Option<String>> {
+    topics
+        .iter()
+        .map(|name| contents.topics.get(name)?.id.clone())
+        .collect()
 }

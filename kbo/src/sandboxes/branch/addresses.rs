@@ -19,32 +19,32 @@ impl Branching {
             return Err(Error::usage(format!("{name:?} is no host name"))
                 .hint("use letters, digits, dots and hyphens; the port goes into --port"));
         }
-        let mut wish = BranchRequest {
+        let mut wanted = BranchRequest {
             hostname: self.hostname.clone(),
             port: self.port.filter(|port| *port != 0),
             ..BranchRequest::default()
         };
         if let Some(network) = self.network.clone() {
-            match wish.hostname.take() {
-                Some(name) => wish.alias = Some(Alias::new(network, name, wish.port.unwrap_or(KAFKAS_PORT))),
+            match wanted.hostname.take() {
+                Some(name) => wanted.alias = Some(Alias::new(network, name, wanted.port.unwrap_or(KAFKAS_PORT))),
                 None if self.publish => {
                     return Err(
                         Error::usage("a published branch needs a name on its network").hint("add --hostname kafka")
                     );
                 }
-                None => return Ok((Network::Named(network), wish)),
+                None => return Ok((Network::Named(network), wanted)),
             }
         }
         if self.publish {
-            wish.hostname = wish.hostname.or(machine.map(str::to_owned));
-            return Ok((Network::Published, wish));
+            wanted.hostname = wanted.hostname.or(machine.map(str::to_owned));
+            return Ok((Network::Published, wanted));
         }
         match machine {
             Some(machine) => Err(Error::usage(format!(
                 "the engine is on {machine}, where a branch would listen only on 127.0.0.1"
             ))
             .hint("add --publish, with which everybody who reaches that machine can use the branch")),
-            None => Ok((Network::Loopback, wish)),
+            None => Ok((Network::Loopback, wanted)),
         }
     }
 }
@@ -63,9 +63,9 @@ fn nothing_is_published_unasked() {
     (how.network, how.hostname) = (Some("shop".into()), Some("kafka".into()));
     assert!(how.addresses(Some("docker")).is_err());
     how.publish = true;
-    let (network, wish) = how.addresses(Some("docker")).unwrap();
+    let (network, wanted) = how.addresses(Some("docker")).unwrap();
     assert_eq!(
-        (network, wish.hostname.unwrap(), wish.alias.unwrap().address()),
+        (network, wanted.hostname.unwrap(), wanted.alias.unwrap().address()),
         (Network::Published, "docker".into(), "kafka:9092".into())
     );
     how.hostname = Some("kafka:1 log.dirs=/".into());

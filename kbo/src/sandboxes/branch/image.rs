@@ -95,14 +95,14 @@ impl Origin<'_> {
             title: "making the image and starting it once",
             bytes: 0,
         });
-        let wish = ImageRequest {
+        let wanted = ImageRequest {
             base: &claim.image,
             tag,
             lets_expire: how.let_expire,
             settings: &how.settings,
             patience: site.patience,
         };
-        let made = hosts.image(claim.host, &wish, &site.cancel).await;
+        let made = hosts.image(claim.host, &wanted, &site.cancel).await;
         let (served, mut warnings) = made.map_err(failed)?;
         warnings.extend(claim.warnings);
         warnings.push("the image holds real records: whoever gets it can read them".to_owned());

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kbo_core::config::Storage;
 use kbo_core::ids::BackupId;
 use kbo_core::orchestrator::REST;
 use kbo_core::plan::Mode;
@@ -36,8 +37,7 @@ impl Cluster {
     pub(super) async fn back_up_live(&self) -> Result<Live, Error> {
         let folder = self.config().storage.cold.join(".kbo/live").join(self.name().as_str());
         let mut config = self.config().clone();
-        (config.storage.cold, config.storage.repository, config.storage.second) = (folder.join("store"), None, None);
-        config.storage.is_on_second = false;
+        config.storage = Storage::in_folder(folder.join("store"));
         (config.settings.mode, config.settings.only_backs_up) = (Some(Mode::Instant), true);
         config.cluster = config
             .cluster

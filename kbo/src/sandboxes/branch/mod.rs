@@ -228,7 +228,7 @@ impl Origin<'_> {
             });
         }
         let is_shared = how.all_users || how.publish || how.network.is_some();
-        let wish = BranchRequest {
+        let wanted = BranchRequest {
             settings: how.settings.clone(),
             users: self.users().filter(|_| !is_shared),
             prefix: claim.name,
@@ -239,7 +239,7 @@ impl Origin<'_> {
             patience: site.patience,
             ..addressed
         };
-        let mut info = unless_interrupted(&site.cancel, claim.host.start(&site.hosts, wish))
+        let mut info = unless_interrupted(&site.cancel, claim.host.start(&site.hosts, wanted))
             .await?
             .map_err(failed)?;
         info.warnings.extend(claim.warnings);
@@ -349,7 +349,10 @@ impl Home {
 }
 
 fn failed(error: NodeError) -> Error {
-    let is_refusal = matches!(error.kind, NodeErrorKind::NoSpace | NodeErrorKind::Refused);
+    let is_refusal = matches!(
+        error.kind,
+        NodeErrorKind::NoSpace | NodeErrorKind::Refused | NodeErrorKind::Declined
+    );
     let mut error = super::drill::failed(error);
     if is_refusal {
         error.outcome = Outcome::Refused;

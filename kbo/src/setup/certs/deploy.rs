@@ -215,7 +215,7 @@ async fn recheck(
             let Some(trusted) = files.get(&other) else {
                 return Err(refused(format!("{} has no {other}", folder.display())));
             };
-            let loaded = set_of((name, bytes), (&other, trusted), &passwords, now).map_err(refused)?;
+            let loaded = set_of((name, bytes), (&other, trusted), &passwords, now).map_err(|why| refused(why.0))?;
             if loaded.leaf().facts().fingerprint != set.fingerprint {
                 let text = format!("{name} in {shown} does not belong to the set in set.json");
                 return Err(refused(text));

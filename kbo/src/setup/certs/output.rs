@@ -8,6 +8,7 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use kbo_certs::Host;
+use kbo_core::flaw::Invalid;
 use kbo_core::manifest::Sha256;
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
@@ -145,9 +146,9 @@ pub(super) fn is_for_owner_alone(path: &Path) -> bool {
 }
 
 /// Checks that the directory is safe for the set: whoever can write there chooses the keys of all nodes.
-pub(super) fn usable(folder: &Path) -> Result<(), String> {
+pub(super) fn usable(folder: &Path) -> Result<(), Invalid> {
     let Ok(there) = fs::metadata(folder) else { return Ok(()) };
-    let refuse = |why: &str| Err(format!("{} {why}", folder.display()));
+    let refuse = |why: &str| Err(format!("{} {why}", folder.display()).into());
     if !there.is_dir() {
         return refuse("is not a directory");
     }

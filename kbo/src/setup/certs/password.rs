@@ -24,7 +24,7 @@ pub(super) async fn read(source: &PasswordSource, key: &str) -> Result<Secret, E
         PasswordSource::Environment(_) => format!("{key}_env"),
     };
     let secret = match source {
-        PasswordSource::File(path) => read_secret(path),
+        PasswordSource::File(path) => read_secret(path, "passphrase"),
         PasswordSource::Command(words) => first_line_of(words).await,
         PasswordSource::Environment(name) => std::env::var(name).map(Secret::new).map_err(|_| {
             let text = format!("the environment variable {name} is not set, or is not valid text");

@@ -148,7 +148,11 @@ fn load(certs: &Certs, now: Timestamp) -> Result<WildcardSet, Error> {
         let text = "certs.source is not set: the directory where the ACME client puts certificates";
         return Err(Error::usage(text).hint(missing_keys(certs)));
     };
-    let passphrase = certs.key_passphrase_file.as_deref().map(read_passphrase).transpose();
+    let passphrase = certs
+        .key_passphrase_file
+        .as_deref()
+        .map(|file| read_passphrase(file, "passphrase"))
+        .transpose();
     let passphrase = passphrase.map_err(|error| Error::usage(format!("certs.key_passphrase_file: {error}")))?;
     let mut roots = vec![];
     for path in &certs.roots {

@@ -5,6 +5,7 @@ use kbo_certs::certificate::read_all;
 use kbo_certs::store::{Content, Store, StoreError};
 use kbo_certs::{Jks, Options, Pkcs12, WildcardSet};
 use kbo_core::config::certs::Certs;
+use kbo_core::flaw::Defect;
 use kbo_core::run::report::chain;
 use kbo_core::secret::Secret;
 use zeroize::Zeroizing;
@@ -60,12 +61,12 @@ pub(super) fn set_of(
     (trust, trusted): (&str, &[u8]),
     passwords: &Passwords,
     now: Timestamp,
-) -> Result<WildcardSet, String> {
+) -> Result<WildcardSet, Defect> {
     let mut parts: Vec<(String, Zeroizing<Vec<u8>>)> = vec![];
     let part = |bytes: &[u8]| (name.to_owned(), Zeroizing::new(bytes.to_vec()));
     match content(name, bytes, passwords) {
         None => parts.push(part(bytes)),
-        Some(Err(error)) => return Err(format!("{name}: {}", chain(&error))),
+        Some(Err(error)) => return Err(format!("{name}: {}", chain(&error)).into()),
         Some(Ok(store)) => {
             for entry in &store.entries {
                 if let Content::Key { key, chain } = &entry.content {
@@ -77,7 +78,7 @@ pub(super) fn set_of(
     }
     let roots = match content(trust, trusted, passwords) {
         None => read_all(trusted).map_err(|error| format!("{trust}: {}", chain(&error)))?,
-        Some(Err(error)) => return Err(format!("{trust}: {}", chain(&error))),
+        Some(Err(error)) => return Err(format!("{trust}: {}", chain(&error)).into()),
         Some(Ok(store)) => {
             let trusted = store.entries.into_iter().filter_map(|entry| match entry.content {
                 Content::Trusted(one) => Some(one),
@@ -91,5 +92,5 @@ pub(super) fn set_of(
         roots,
         now,
     };
-    WildcardSet::from_files(parts, &options).map_err(|error| chain(&error))
+    WildcardSet::from_files(parts, &options).map_err(|error| Defect(chain(&error)))
 }

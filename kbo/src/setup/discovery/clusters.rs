@@ -228,6 +228,7 @@ pub(crate) fn keep(cluster: &Cluster, surveys: &mut [(Site, Survey)]) {
             .partition(|(at, _)| cluster.members.contains(&(place, *at)));
         survey.nodes = kept.into_iter().map(|(_, node)| node).collect();
         survey.ignored.extend(others.into_iter().map(|(_, node)| Ignored {
+            broker: None,
             why: match (&node.project, &node.cluster_id) {
                 (Some(project), Some(id)) => format!("a node of another cluster ({project}, {id})"),
                 (Some(one), None) | (None, Some(one)) => format!("a node of another cluster ({one})"),

@@ -454,7 +454,7 @@ impl Located {
         ["/.dockerenv", "/run/.containerenv"]
             .iter()
             .find(|mark| Path::new(mark).exists())?;
-        let store = match &self.config.storage.repository {
+        let store = match self.config.storage.repository() {
             Some(repository) if repository.bucket.is_some() => return None,
             Some(repository) => &repository.path,
             None => &self.config.storage.cold,

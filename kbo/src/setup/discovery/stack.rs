@@ -79,7 +79,7 @@ fn is_one_off(service: &Service) -> bool {
 }
 
 /// What the label `kbo.companion` says.
-fn wish(service: &Service) -> Option<bool> {
+fn wanted(service: &Service) -> Option<bool> {
     crate::setup::import::truth(service.labels.get("kbo.companion")?)
 }
 
@@ -155,11 +155,11 @@ impl Search<'_> {
         let judge = |service: &Service| {
             let (name, wants_data) = (service.name.as_str(), self.wants_data(service));
             let needs = graph.closure(name);
-            let is_wished = wish(service) == Some(true);
+            let is_wished = wanted(service) == Some(true);
             let has_ended = service.has_ended && !self.is_marked(Mark::Stopped, service);
             let obstacle = if is_wished {
                 None
-            } else if wish(service) == Some(false) {
+            } else if wanted(service) == Some(false) {
                 Some("it has the label kbo.companion=false")
             } else if below.contains(name) {
                 Some("Kafka depends on it")

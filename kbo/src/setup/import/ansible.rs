@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kbo_core::config::ssh_config::{HostText, Route, way_in_arguments};
+use kbo_core::flaw::Invalid;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Role;
 
@@ -213,7 +214,7 @@ fn members<'a>(
             variables: inventory.variables_of(host, ledger),
         };
         let stated = carry(&member, ledger, ROLE, "node.role", |text| {
-            role_said(text).ok_or("the value is neither controller nor broker".to_owned())
+            role_said(text).ok_or("the value is neither controller nor broker".into())
         });
         let roles = || groups.iter().filter_map(|name| role_of(name));
         let guessed = role_with(roles().any(Role::is_controller), roles().any(Role::is_broker));
@@ -303,13 +304,13 @@ pub(super) fn whereabouts(
     let key = carry(member, ledger, KEY, "ssh.key", |key| Ok(key.to_owned()));
     let port = carry(member, ledger, PORT, "ssh.port", |text| number(text, 1)).or(address_port);
     let sudo = carry(member, ledger, BECOME, "ssh.become", |text| {
-        truth(text).ok_or("neither yes nor no".to_owned())
+        truth(text).ok_or("neither yes nor no".into())
     });
     let jump = jump(member, ledger);
     let container = carry(member, ledger, CONTAINER, &format!("{table}.container"), |text| {
         let name = text.parse::<NodeName>();
         name.map(|_| text.to_owned())
-            .map_err(|error| format!("not a valid container name: {}", error.why))
+            .map_err(|error| Invalid(format!("not a valid container name: {}", error.why)))
     });
     let access = DraftAccess {
         user,
@@ -386,7 +387,7 @@ pub(super) fn carry<T>(
     ledger: &mut Ledger,
     keys: &[&str],
     to: &str,
-    parse: impl Fn(&str) -> Result<T, String>,
+    parse: impl Fn(&str) -> Result<T, Invalid>,
 ) -> Option<T> {
     let (id, text) = member.text(ledger, keys)?;
     let value = parse(&text).map_err(|why| member.lose(ledger, id, why)).ok()?;
@@ -394,9 +395,9 @@ pub(super) fn carry<T>(
     Some(value)
 }
 
-pub(super) fn number<T: std::str::FromStr + PartialOrd>(text: &str, least: T) -> Result<T, String> {
+pub(super) fn number<T: std::str::FromStr + PartialOrd>(text: &str, least: T) -> Result<T, Invalid> {
     let number = text.parse().ok().filter(|number| *number >= least);
-    number.ok_or_else(|| format!("`{text}` is not a valid number"))
+    number.ok_or_else(|| Invalid(format!("`{text}` is not a valid number")))
 }
 
 pub(crate) fn truth(text: &str) -> Option<bool> {

@@ -171,11 +171,11 @@ fn take(ledger: &mut Ledger, parts: &mut Parts, read: &mut Read, id: usize, text
         },
         "cluster.CLUSTER_ID" => ledger.once(&mut parts.id, id, values::cluster_id(text), "cluster.id"),
         "cluster.NODE_CONFIG" => {
-            let path = values::directory(text).map_err(|why| no_directory(ledger, id, &why))?;
+            let path = values::directory(text).map_err(|why| no_directory(ledger, id, &why.0))?;
             read.defaults.config = Some((id, path));
         }
         "cluster.NODE_DATA" => {
-            let paths = values::directories(text).map_err(|why| no_directory(ledger, id, &why))?;
+            let paths = values::directories(text).map_err(|why| no_directory(ledger, id, &why.0))?;
             match paths.is_empty() {
                 true => ledger.leave(id, "it contains no directory"),
                 false => read.defaults.data = Some((id, paths)),

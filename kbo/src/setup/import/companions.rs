@@ -79,7 +79,7 @@ pub(super) fn add(kind: Kind, member: &Member<'_>, ledger: &mut Ledger, parts: &
                     .as_ref()
                     .map_or(at < 2, |volumes| volumes.iter().any(|(source, _)| holds(source)))
                 {
-                    return Err("its container is not known to mount it".to_owned());
+                    return Err("its container is not known to mount it".into());
                 }
                 match taken
                     .iter()
@@ -87,7 +87,7 @@ pub(super) fn add(kind: Kind, member: &Member<'_>, ledger: &mut Ledger, parts: &
                     .chain(&data)
                     .find(|other| holds(other) || Path::new(other).starts_with(&dir))
                 {
-                    Some(other) => Err(format!("{dir} overlaps {other}, which is backed up on the same host")),
+                    Some(other) => Err(format!("{dir} overlaps {other}, which is backed up on the same host").into()),
                     None => Ok(dir),
                 }
             },

@@ -1,5 +1,6 @@
 //! Splits an INI file into numbered lines. The caller decides whether a line is a setting or a host.
 
+use kbo_core::flaw::Invalid;
 /// A line with content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum IniLine<'a> {
@@ -110,7 +111,7 @@ pub(super) fn words(text: &str) -> Option<Vec<String>> {
 }
 
 /// Expands ranges in host names: `kafka-[1:3]`, `n[01:10:2]`, `rack-[a:c]`.
-pub(super) fn ranges(pattern: &str) -> Result<Vec<String>, String> {
+pub(super) fn ranges(pattern: &str) -> Result<Vec<String>, Invalid> {
     let Some((before, rest)) = pattern.split_once('[') else {
         return Ok(vec![pattern.to_owned()]);
     };
@@ -124,7 +125,7 @@ pub(super) fn ranges(pattern: &str) -> Result<Vec<String>, String> {
             last,
             step.parse::<u32>().ok().filter(|s| *s > 0).ok_or_else(wrong)?,
         ),
-        _ => return Err(wrong()),
+        _ => return Err(wrong().into()),
     };
     let members: Vec<String> = match (first.parse::<u32>(), last.parse::<u32>()) {
         (Ok(from), Ok(to)) if from <= to && to - from < 1000 => (from..=to)
@@ -136,12 +137,12 @@ pub(super) fn ranges(pattern: &str) -> Result<Vec<String>, String> {
                 .step_by(step as usize)
                 .map(|c| char::from(c).to_string())
                 .collect(),
-            _ => return Err(wrong()),
+            _ => return Err(wrong().into()),
         },
     };
     let tails = ranges(after)?;
     if members.len().saturating_mul(tails.len()) > 1000 {
-        return Err(format!("`{pattern}` names more than 1000 hosts"));
+        return Err(format!("`{pattern}` names more than 1000 hosts").into());
     }
     let names = members.iter().flat_map(|member| {
         let head = format!("{before}{member}");

@@ -157,7 +157,7 @@ fn hosts(
         )));
     }
     let (pattern, port) = port_of(pattern);
-    for host in ini::ranges(pattern).map_err(wrong)? {
+    for host in ini::ranges(pattern).map_err(|why| wrong(why.0))? {
         let place = format!("host {host}");
         let mut ids = vec![];
         if let Some(port) = port {
@@ -261,7 +261,7 @@ fn group(
                         Value::Empty => &[],
                         _ => return Err(wrong(*line, &format!("the variables of {pattern} are not a table"))),
                     };
-                    let names = ini::ranges(pattern).map_err(|why| wrong(*line, &why))?;
+                    let names = ini::ranges(pattern).map_err(|why| wrong(*line, &why.0))?;
                     for host in names {
                         let ids = variables_in(source, ledger, &format!("host {host}"), variables);
                         inventory.add_host(source, *line, name, host, ids);

@@ -1,5 +1,6 @@
 //! Interprets names of groups, hosts and variables.
 
+use kbo_core::flaw::Invalid;
 use kbo_core::inventory::Role;
 
 use crate::setup::draft::Commented;
@@ -63,7 +64,7 @@ pub(super) fn is_beside_kafka(name: &str) -> bool {
 
 /// Guesses roles from the names of nodes, and marks them as guessed. If some names suggest no role, they get the one
 /// that the others lack.
-pub(super) fn guess(names: &[&str]) -> Vec<Result<Commented<Role>, String>> {
+pub(super) fn guess(names: &[&str]) -> Vec<Result<Commented<Role>, Invalid>> {
     let roles: Vec<Option<Role>> = names.iter().map(|name| role_of(name)).collect();
     let has_controller = roles.iter().flatten().any(|role| role.is_controller());
     let has_broker = roles.iter().flatten().any(|role| role.is_broker());
@@ -76,9 +77,7 @@ pub(super) fn guess(names: &[&str]) -> Vec<Result<Commented<Role>, String>> {
             )),
             (true, false) => Ok(Commented::with(Role::Broker, "guessed: other names contain controller")),
             (false, true) => Ok(Commented::with(Role::Controller, "guessed: other names contain broker")),
-            (true, true) => Err(format!(
-                "{name} may be a controller or a broker: its name does not say which"
-            )),
+            (true, true) => Err(format!("{name} may be a controller or a broker: its name does not say which").into()),
         },
     };
     names.iter().zip(roles).map(|(name, role)| guess(name, role)).collect()

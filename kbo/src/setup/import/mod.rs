@@ -28,6 +28,7 @@ pub(crate) mod yaml;
 pub(crate) use ansible::truth;
 pub use files::import_files;
 use ini::{IniLine, Unreadable};
+use kbo_core::flaw::Invalid;
 use serde::Serialize;
 use yaml::Value;
 
@@ -414,7 +415,7 @@ impl Ledger {
 
     /// Sets a value of the whole cluster. If several values exist, one takes precedence, and the others are reported.
     /// So is a value that is not valid.
-    fn once<T: PartialEq>(&mut self, place: &mut Option<T>, id: usize, value: Result<T, String>, to: &str) {
+    fn once<T: PartialEq>(&mut self, place: &mut Option<T>, id: usize, value: Result<T, Invalid>, to: &str) {
         match value {
             Err(why) => self.leave(id, why),
             Ok(value) if place.as_ref().is_some_and(|known| *known != value) => {

@@ -2,12 +2,14 @@
 
 use std::net::Ipv6Addr;
 
+use kbo_core::flaw::Invalid;
+
 /// Examples of valid addresses, for hints.
 pub(super) const ADDRESSES: &str = "valid addresses are 10.0.0.21, kafka-1, kafka-1:2222 or [fe80::1]:22";
 
 /// Splits an address into host and port. An IPv6 address with a port needs brackets.
-pub(super) fn address(text: &str) -> Result<(String, Option<u16>), String> {
-    let wrong = |why: &str| format!("`{text}` is not a valid address: {why}");
+pub(super) fn address(text: &str) -> Result<(String, Option<u16>), Invalid> {
+    let wrong = |why: &str| Invalid(format!("`{text}` is not a valid address: {why}"));
     let (host, port) = match text.strip_prefix('[') {
         Some(inner) => {
             let (host, behind) = inner.split_once(']').ok_or_else(|| wrong("`]` is missing"))?;
@@ -51,24 +53,24 @@ fn is_ipv6(text: &str) -> bool {
     address.parse::<Ipv6Addr>().is_ok()
 }
 
-pub(super) fn cluster_id(text: &str) -> Result<String, String> {
+pub(super) fn cluster_id(text: &str) -> Result<String, Invalid> {
     let id = text.parse::<kbo_core::ids::ClusterId>().map(|_| text.to_owned());
-    id.map_err(|error| format!("`{text}` is not a valid cluster id: {}", error.why))
+    id.map_err(|error| Invalid(format!("`{text}` is not a valid cluster id: {}", error.why)))
 }
 
 /// Validates a login name.
-pub(super) fn user(text: &str) -> Result<String, String> {
+pub(super) fn user(text: &str) -> Result<String, Invalid> {
     match is_word(text) {
         true => Ok(text.to_owned()),
-        false => Err("not a valid user name: it has spaces or starts with a dash".to_owned()),
+        false => Err("not a valid user name: it has spaces or starts with a dash".into()),
     }
 }
 
 /// Validates the name of an image.
-pub(super) fn image(text: &str) -> Result<String, String> {
+pub(super) fn image(text: &str) -> Result<String, Invalid> {
     match is_word(text) {
         true => Ok(text.to_owned()),
-        false => Err("not a valid image name: it has spaces or starts with a dash".to_owned()),
+        false => Err("not a valid image name: it has spaces or starts with a dash".into()),
     }
 }
 
@@ -83,25 +85,25 @@ pub(super) fn percent(text: &str) -> Option<u8> {
 }
 
 /// Validates the absolute path of a directory and removes a trailing slash.
-pub(super) fn directory(text: &str) -> Result<String, String> {
+pub(super) fn directory(text: &str) -> Result<String, Invalid> {
     let path = text.trim_end_matches('/');
     let is_normal = path.split('/').all(|part| part != "..") && !path.contains(char::is_control);
     match path.starts_with('/') && path.len() > 1 && is_normal {
         true => Ok(path.to_owned()),
-        false => Err(format!("`{text}` is not an absolute path of a directory below /")),
+        false => Err(format!("`{text}` is not an absolute path of a directory below /").into()),
     }
 }
 
 /// Validates the absolute path of a file.
-pub(super) fn file(text: &str) -> Result<String, String> {
+pub(super) fn file(text: &str) -> Result<String, Invalid> {
     match directory(text) {
         Ok(path) if !text.ends_with('/') => Ok(path),
-        _ => Err(format!("`{text}` is not an absolute path of a file")),
+        _ => Err(format!("`{text}` is not an absolute path of a file").into()),
     }
 }
 
 /// Validates one directory or several, separated by commas.
-pub(super) fn directories(text: &str) -> Result<Vec<String>, String> {
+pub(super) fn directories(text: &str) -> Result<Vec<String>, Invalid> {
     let paths = text.split(',').map(str::trim).filter(|path| !path.is_empty());
     paths.map(directory).collect()
 }

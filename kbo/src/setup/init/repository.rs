@@ -150,7 +150,7 @@ async fn save_password(
     secret: Secret,
     operator: &impl Operator,
 ) -> Result<(), Error> {
-    let repository = config.storage.repository.as_ref();
+    let repository = config.storage.repository();
     let Some(Password::File(file)) = repository.map(|repository| repository.password.clone()) else {
         return Ok(());
     };

@@ -26,11 +26,11 @@ pub(super) struct Passwords {
 
 impl Passwords {
     pub(super) fn new(request: &SshSetup) -> Result<Self, Error> {
-        let given = request.password_file.as_deref().map(read_secret).transpose();
-        let given = given.map_err(|mut error| {
-            error.message = error.message.replace("passphrase file", "password file");
-            error
-        })?;
+        let given = request
+            .password_file
+            .as_deref()
+            .map(|file| read_secret(file, "password"))
+            .transpose()?;
         Ok(Self {
             given,
             is_file_refused: false,

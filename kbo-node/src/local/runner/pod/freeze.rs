@@ -47,14 +47,14 @@ impl Pod {
         let mut hint = "set `shareProcessNamespace: true` in the spec of its pods".to_owned();
         if let Some(set) = self.set().await?.filter(|set| set.owner().is_none()) {
             let context = self
-                .charter
+                .job_spec
                 .context
                 .as_deref()
                 .map(|name| format!("--context {} ", quoted(name)));
             hint += &format!(
                 r#"; if your chart has no value for that, let an administrator run `kubectl {}-n {} patch statefulset {} -p '{{"spec":{{"template":{{"spec":{{"shareProcessNamespace":true}}}}}}}}'`, which takes effect with new pods"#,
                 context.unwrap_or_default(),
-                self.charter.namespace,
+                self.job_spec.namespace,
                 set.name()
             );
         }

@@ -16,10 +16,10 @@ const WITHOUT_A_STOP: &str =
 
 impl Pod {
     pub(super) async fn check_rights(&self, need: Need) -> Result<(), NodeError> {
-        let (namespace, account) = (&self.charter.namespace, &self.charter.service_account);
+        let (namespace, account) = (&self.job_spec.namespace, &self.job_spec.service_account);
         let lacking = self.api()?.lacking(Right::all(need)).await?;
         let refusal = Right::refusal(&format!("the service account {account}"), &lacking, namespace);
-        let hint = format!("let an administrator run `{}`", self.charter.grant);
+        let hint = format!("let an administrator run `{}`", self.job_spec.grant);
         refusal.map_or(Ok(()), |error| Err(error.hint(hint)))
     }
 
@@ -68,7 +68,7 @@ impl Pod {
             let text = format!("Kubernetes would not let kbo hold or delete the pod {name}: {why}");
             return Err(state_error(text, WITHOUT_A_STOP));
         }
-        if let Some(level) = &self.charter.drawn_level {
+        if let Some(level) = &self.job_spec.drawn_level {
             return Err(state_error(
                 "its next pod would get another level of SELinux, and lock the agent out of the claim".to_owned(),
                 format!("set `seLinuxOptions: {{level: \"{level}\"}}` in the securityContext of its pods"),
@@ -98,13 +98,13 @@ impl Pod {
     async fn check_uncovered(&self, pod: &PodObject) -> Result<(), NodeError> {
         let mounts = self.read("/proc/self/mountinfo").await.unwrap_or_default();
         let is_empty = || self.log_dirs.iter().any(|dir| meta_properties(dir).is_none());
-        if mounts.is_empty() && pod.runs(&self.charter.container) && is_empty() {
+        if mounts.is_empty() && pod.runs(&self.job_spec.container) && is_empty() {
             let text = "its claim has no data, and Kafka's container does not tell whether they are elsewhere";
             return Err(NodeError::new(NodeErrorKind::Engine, text).hint("repeat this command"));
         }
         let mounts = String::from_utf8_lossy(&mounts);
         for dir in self.log_dirs.iter().map(|dir| &dir.label) {
-            let Some(claim) = pod.claimed(pod.container(&self.charter.container), dir) else {
+            let Some(claim) = pod.claimed(pod.container(&self.job_spec.container), dir) else {
                 continue;
             };
             let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
@@ -172,7 +172,7 @@ impl Pod {
                 }
             }
             // Such as an exporter, which ends without a broker.
-            if name != self.charter.container && is_changed && asks_broker(&pod.command(container).join(" ")) {
+            if name != self.job_spec.container && is_changed && asks_broker(&pod.command(container).join(" ")) {
                 return Some(Hazard::new(Deed::AwaitsLaterPods, format!("its sidecar {name}")));
             }
         }

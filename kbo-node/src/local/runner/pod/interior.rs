@@ -45,7 +45,7 @@ impl Pod {
     }
 
     pub(super) async fn shell(&self) -> Result<Shell, NodeError> {
-        self.api()?.shell(self.name(), &self.charter.container).await
+        self.api()?.shell(self.name(), &self.job_spec.container).await
     }
 
     /// Takes the open shell out, so that an error or a dropped question leaves none behind.
@@ -96,7 +96,7 @@ impl Pod {
 
     /// Why no Kafka can be asked yet; `None` if one runs.
     pub(in crate::local) async fn awaited(&self) -> Result<Option<String>, NodeError> {
-        let (name, container) = (self.name(), &self.charter.container);
+        let (name, container) = (self.name(), &self.job_spec.container);
         self.let_start().await;
         let Some(pod) = self.object().await? else {
             return Ok(Some(format!("its StatefulSet has not created the pod {name}")));
@@ -144,7 +144,7 @@ impl Pod {
     async fn provided(&self, reference: &str, token: &[u8]) -> Option<Vec<u8>> {
         let (kind, namespace, name, key) = match Vec::from_iter(reference.split('/'))[..] {
             [kind, namespace, name, key] => (kind, namespace, name, key),
-            [kind, name, key] => (kind, self.charter.namespace.as_str(), name, key),
+            [kind, name, key] => (kind, self.job_spec.namespace.as_str(), name, key),
             _ => return None,
         };
         let api = self.api().ok()?.borrowing(str::from_utf8(token).ok()?, namespace);

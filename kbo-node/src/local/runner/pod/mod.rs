@@ -27,7 +27,7 @@ use super::stopping::Cue;
 
 /// The pod of a node, and those that replace it.
 pub(crate) struct Pod {
-    charter: JobSpec,
+    job_spec: JobSpec,
     log_dirs: Vec<DirSpec>,
     api: Result<Api, NodeError>,
     engine: OnceCell<EngineFacts>,
@@ -46,11 +46,11 @@ fn state_error(text: String, hint: impl Into<String>) -> NodeError {
 impl Pod {
     /// `None` outside the pod of a Job.
     pub(crate) fn of(spec: &NodeSpec, cue: Cue) -> Option<Self> {
-        let charter = JobSpec::of_this_pod()?;
+        let job_spec = JobSpec::of_this_pod()?;
         kbo_disk::claim::enter();
         Some(Self {
-            api: Api::of_this_pod(&charter.namespace),
-            charter,
+            api: Api::of_this_pod(&job_spec.namespace),
+            job_spec,
             log_dirs: spec.log_dirs(),
             engine: OnceCell::new(),
             running: Mutex::default(),
@@ -61,7 +61,7 @@ impl Pod {
     }
 
     fn name(&self) -> &str {
-        &self.charter.node.container
+        &self.job_spec.node.container
     }
 
     fn path(&self) -> String {
@@ -75,8 +75,8 @@ impl Pod {
     /// The pod. One that has ended and that nothing holds is as good as gone.
     async fn object(&self) -> Result<Option<PodObject>, NodeError> {
         let pod = self.api()?.get(&self.path()).await?.map(PodObject);
-        let running = pod.as_ref().filter(|pod| pod.runs(&self.charter.container));
-        *self.running() = running.map(|pod| text(&pod.status(&self.charter.container)["containerID"]).to_owned());
+        let running = pod.as_ref().filter(|pod| pod.runs(&self.job_spec.container));
+        *self.running() = running.map(|pod| text(&pod.status(&self.job_spec.container)["containerID"]).to_owned());
         Ok(pod.filter(|pod| pod.is_held() || !(pod.is_deleted() && pod.has_ended())))
     }
 
@@ -91,7 +91,7 @@ impl Pod {
     async fn now(&self) -> Result<(PodObject, ContainerState), NodeError> {
         if let Some(pod) = self.object().await? {
             let _ = std::fs::remove_file(Sign::Stopped.path());
-            let state = pod.state(&self.charter.container);
+            let state = pod.state(&self.job_spec.container);
             return Ok((pod, state));
         }
         let set = self.set().await?.ok_or_else(|| {
@@ -128,7 +128,7 @@ impl Runtime for Pod {
                 node,
                 ..
             },
-        ) = (self.now().await?, &self.charter);
+        ) = (self.now().await?, &self.job_spec);
         let (kafka, status, id) = (
             pod.container(container),
             pod.decisive_status(container),
@@ -185,12 +185,12 @@ impl Runtime for Pod {
     }
 
     async fn said(&self, pod: &str) -> Result<String, NodeError> {
-        self.api()?.log(pod, &self.charter.container, false).await
+        self.api()?.log(pod, &self.job_spec.container, false).await
     }
 
     async fn said_before_exit(&self, name: &str) -> Option<String> {
         let pod = self.object().await.ok()??;
-        let status = pod.decisive_status(&self.charter.container);
+        let status = pod.decisive_status(&self.job_spec.container);
         PodObject::last_end(status).as_object()?;
         let is_replaced = status["state"]["running"].is_object();
         self.api()
@@ -210,7 +210,7 @@ impl Runtime for Pod {
 
     async fn raw(&self, _pod: &str) -> Result<Option<Value>, NodeError> {
         Ok(self.object().await?.map(|pod| {
-            let end = PodObject::last_end(pod.decisive_status(&self.charter.container));
+            let end = PodObject::last_end(pod.decisive_status(&self.job_spec.container));
             json!({ "State": { "OOMKilled": end["reason"] == "OOMKilled", "ExitCode": end["exitCode"] } })
         }))
     }

@@ -85,7 +85,7 @@ impl Pod {
     /// Tells Kafka to stop, on cue. The kubelet does that too, but each takes its own time. It is left to it if it has to run a hook first.
     async fn signal(&self, pod: &PodObject, witness: Option<&mut (Shell, bool)>) {
         self.cue.reached().await;
-        let has_hook = pod.container(&self.charter.container)["lifecycle"]["preStop"].is_object();
+        let has_hook = pod.container(&self.job_spec.container)["lifecycle"]["preStop"].is_object();
         match witness {
             Some((shell, true)) => drop(shell.run(&format!("kill -TERM $kafka; {RESUME}")).await),
             Some((shell, false)) if !has_hook => drop(shell.run("kill -TERM $kafka").await),
@@ -122,7 +122,7 @@ impl Pod {
 
     /// A shell beside a Kafka that has its log dirs, and whether it has suspended a shell above Kafka.
     async fn witness(&self, pod: &PodObject) -> Option<(Shell, bool)> {
-        (pod.runs(&self.charter.container) && self.are_locks(LogDirLock::Held)).then_some(())?;
+        (pod.runs(&self.job_spec.container) && self.are_locks(LogDirLock::Held)).then_some(())?;
         let (mut shell, kafka) = self.known_shell().await?;
         let told = shell.run(&format!("kafka={kafka}\n{SUSPEND}")).await.ok()?;
         Some((shell, told == "script"))

@@ -18,9 +18,9 @@ impl Pod {
         let (pod, set) = (self.object().await.ok().flatten(), self.set().await.ok().flatten());
         PodRecord::complete(definition, settings, set.as_ref().and_then(|set| self.id_source(set)));
         let record = &mut definition["Pod"];
-        record["Context"] = json!(self.charter.context);
-        record["Stuck"] = json!(pod.as_ref().is_some_and(|pod| pod.is_stuck(&self.charter.container)));
-        record["KafkaFails"] = json!(pod.as_ref().is_some_and(|pod| pod.fails(&self.charter.container)));
+        record["Context"] = json!(self.job_spec.context);
+        record["Stuck"] = json!(pod.as_ref().is_some_and(|pod| pod.is_stuck(&self.job_spec.container)));
+        record["KafkaFails"] = json!(pod.as_ref().is_some_and(|pod| pod.fails(&self.job_spec.container)));
         if let Some(set) = set {
             record["Follows"] = json!(set.before(self.name()));
             record["Outdated"] = json!(pod.is_some_and(|pod| set.would_update(&pod)));
@@ -29,7 +29,7 @@ impl Pod {
 
     /// Where the next pod gets its cluster id. The Job has the values of Secrets and ConfigMaps as variables of its own.
     fn id_source(&self, set: &StatefulSet) -> Option<IdSource> {
-        let (next, container) = (set.planned(self.name()), &self.charter.container);
+        let (next, container) = (set.planned(self.name()), &self.job_spec.container);
         for (place, source) in next.id_sources(container).into_iter().enumerate() {
             if let Some(value) = source["value"].as_str() {
                 let name = text(&source["name"]);

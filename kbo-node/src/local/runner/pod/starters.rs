@@ -37,7 +37,7 @@ impl Pod {
         let updated = set.as_ref().filter(|set| set.would_update(&pod));
         let next = updated.map_or_else(|| pod.clone(), |set| set.planned(self.name()));
         let log_dirs = Vec::from_iter(self.log_dirs.iter().map(|dir| dir.label.clone()));
-        let mut all = starters(&pod, &next, &self.charter.container, &log_dirs);
+        let mut all = starters(&pod, &next, &self.job_spec.container, &log_dirs);
         // kbo never restarts the pod of an operator.
         if set.is_none_or(|set| set.owner().is_some()) {
             all.iter_mut().for_each(|starter| starter.is_trusted = true);

@@ -9,7 +9,7 @@ use kbo_core::container::unit_words;
 use kbo_core::ports::node::{ContainerState, Incarnation};
 use kbo_kafka::settings::launch::Process;
 use kbo_kafka::settings::surroundings::MAX_FILE;
-use kbo_transport::systemd::systemctl::{QUESTION, Systemctl};
+use kbo_transport::systemd::systemctl::{CommandError, QUESTION, Systemctl};
 use kbo_transport::systemd::unit::commands;
 
 use crate::local::runner::processes::Processes;
@@ -31,7 +31,7 @@ pub(super) const KILLED: i64 = 137;
 pub(crate) struct Status(pub(super) String);
 
 impl Status {
-    pub(crate) async fn of(systemctl: Systemctl, unit: &str) -> Result<Self, String> {
+    pub(crate) async fn of(systemctl: Systemctl, unit: &str) -> Result<Self, CommandError> {
         let arguments = ["show", PROPERTIES, "--", unit];
         systemctl.call(&arguments, QUESTION).await.map(Self)
     }

@@ -6,7 +6,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Passes while a test sleeps.
 const MOMENT: Duration = Duration::from_millis(20);
 
-fn wish(idle: Duration) -> BranchRequest {
+fn wanted(idle: Duration) -> BranchRequest {
     BranchRequest {
         idle,
         ..BranchRequest::default()
@@ -16,7 +16,7 @@ fn wish(idle: Duration) -> BranchRequest {
 fn kept() -> BranchRequest {
     BranchRequest {
         keep: true,
-        ..wish(Duration::ZERO)
+        ..wanted(Duration::ZERO)
     }
 }
 
@@ -24,7 +24,7 @@ fn kept() -> BranchRequest {
 fn registry<const N: usize>(branches: [(&str, BranchRequest); N]) -> Registry {
     let mut registry = Registry::new();
     registry.expiry = Expiry::of(Duration::ZERO);
-    for (name, wish) in branches {
+    for (name, wanted) in branches {
         let backup = Unpacked {
             template: Template::new(PathBuf::new()),
             info: TemplateInfo {
@@ -37,7 +37,7 @@ fn registry<const N: usize>(branches: [(&str, BranchRequest); N]) -> Registry {
             expectation: Expectation::default(),
             _folder: Scratch(PathBuf::new()),
         };
-        let mut branch = Branch::new(Server::without_kafka(), (name, &backup.info), wish, None);
+        let mut branch = Branch::new(Server::without_kafka(), (name, &backup.info), wanted, None);
         branch.detached = Some(Instant::now());
         registry.templates.insert(name.to_owned(), Arc::new(backup).into());
         registry.branches.insert(name.to_owned(), branch);
@@ -57,12 +57,12 @@ fn names<T>(map: &BTreeMap<String, T>) -> String {
 
 #[test]
 fn an_idle_branch_expires_unless_it_is_kept_or_held_by_its_process() {
-    let due = || wish(Duration::ZERO);
+    let due = || wanted(Duration::ZERO);
     let mut registry = registry([
         ("held", due()),
         ("idle", due()),
         ("kept", kept()),
-        ("young", wish(HOUR)),
+        ("young", wanted(HOUR)),
     ]);
     registry.branches.get_mut("held").unwrap().detached = None;
     assert_eq!(survivors(&mut registry), ["held kept young"; 2]);
@@ -72,7 +72,7 @@ fn an_idle_branch_expires_unless_it_is_kept_or_held_by_its_process() {
 
 #[test]
 fn a_connected_client_keeps_its_branch() {
-    let mut registry = registry([("idle", wish(MOMENT)), ("used", wish(MOMENT))]);
+    let mut registry = registry([("idle", wanted(MOMENT)), ("used", wanted(MOMENT))]);
     let (kafka, gate) = (
         TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
         &registry.branches["used"].server.gates[0],
@@ -90,25 +90,25 @@ fn a_connected_client_keeps_its_branch() {
 fn a_template_outlives_its_branch_by_the_longest_time_asked_for_unless_it_is_of_live() {
     let live = BranchRequest {
         is_last: true,
-        ..wish(HOUR)
+        ..wanted(HOUR)
     };
     let mut registry = registry([
-        ("hour", wish(HOUR)),
+        ("hour", wanted(HOUR)),
         ("kept", kept()),
         ("live", live),
-        ("moment", wish(MOMENT)),
+        ("moment", wanted(MOMENT)),
     ]);
     for name in ["hour", "kept", "live", "moment"] {
         registry.remove(name).unwrap();
     }
-    registry.renew("hour", &wish(MOMENT), MOMENT);
+    registry.renew("hour", &wanted(MOMENT), MOMENT);
     std::thread::sleep(MOMENT);
     assert_eq!(survivors(&mut registry), ["", "hour kept"]);
 }
 
 #[test]
 fn a_host_is_over_only_without_templates_and_lines_and_after_its_idle_time() {
-    let mut registry = registry([("one", wish(Duration::ZERO))]);
+    let mut registry = registry([("one", wanted(Duration::ZERO))]);
     let claim = Arc::clone(&registry.templates["one"].backup);
     assert!(survivors(&mut registry) == ["", "one"] && !registry.is_over());
     drop(claim);
@@ -116,17 +116,17 @@ fn a_host_is_over_only_without_templates_and_lines_and_after_its_idle_time() {
     registry.lines = 1;
     assert!(!registry.is_over());
     registry.lines = 0;
-    registry.renew("one", &wish(HOUR), HOUR);
+    registry.renew("one", &wanted(HOUR), HOUR);
     assert!(!registry.is_over());
 }
 
 #[test]
 fn only_unused_templates_are_evicted_and_only_if_that_makes_room() {
     let mut registry = registry([
-        ("claimed", wish(HOUR)),
+        ("claimed", wanted(HOUR)),
         ("kept", kept()),
-        ("unused", wish(HOUR)),
-        ("used", wish(HOUR)),
+        ("unused", wanted(HOUR)),
+        ("used", wanted(HOUR)),
     ]);
     let _claim = Arc::clone(&registry.templates["claimed"].backup);
     for name in ["claimed", "kept", "unused"] {

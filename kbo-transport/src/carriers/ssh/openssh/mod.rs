@@ -99,7 +99,7 @@ impl Client {
         // Each host has that time for connecting, and again for the login.
         let hosts = 1 + ssh.value("proxyjump").map_or(0, |way| way.split(',').map(|_| 1).sum());
         let patience = settings.connect_timeout.saturating_mul(2 * hosts);
-        job.complaints.clear();
+        job.stderr_tail.clear();
         let (reach, reached) = channel();
         let client =
             Self::start(&ssh, turn, job.clone(), reach.clone()).map_err(|error| job.settings.local_error(&error))?;
@@ -118,11 +118,11 @@ impl Client {
             (greeted, watch.join().unwrap_or(true))
         });
         if let Err(error) = greeted.and_then(|_| client.limit(patience.max(PATIENCE))) {
-            job.complaints.push(&greeting);
+            job.stderr_tail.push(&greeting);
             return Err(client.no_login(given, &error));
         }
         // A banner is no complaint.
-        job.complaints.clear();
+        job.stderr_tail.clear();
         Ok((client, was_cut))
     }
 
@@ -131,7 +131,7 @@ impl Client {
             (UnixStream::pair()?, io::pipe()?, channel());
         job.link
             .blocks_on(Some(Socket::Through(socket.try_clone()?, Arc::clone(&job.link))));
-        let complaints = job.complaints.clone();
+        let stderr_tail = job.stderr_tail.clone();
         std::thread::Builder::new()
             .name("ssh-errors".to_owned())
             .spawn(move || {
@@ -141,7 +141,7 @@ impl Client {
                         let _ = reach.send(Milestone::Login);
                     }
                     if !ROUTINE.iter().any(|start| line.starts_with(start.as_bytes())) {
-                        complaints.push(&line);
+                        stderr_tail.push(&line);
                     }
                     line.clear();
                 }
@@ -192,7 +192,7 @@ impl Client {
         if !is_late {
             let _ = self.silent.recv_timeout(LINGER);
         }
-        let said = self.job.complaints.text();
+        let said = self.job.stderr_tail.text();
         let lines = said
             .lines()
             .map(|line| line.trim_matches(['@', ' ']))

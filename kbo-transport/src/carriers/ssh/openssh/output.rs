@@ -48,7 +48,7 @@ impl Client {
             }
             Some(status) => {
                 let _ = self.silent.recv_timeout(LINGER);
-                self.job.complaints.remark(&format!("(ended with status {status})"));
+                self.job.stderr_tail.remark(&format!("(ended with status {status})"));
                 Ok(())
             }
         }

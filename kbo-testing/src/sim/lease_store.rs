@@ -54,11 +54,11 @@ impl Seat {
             .iter()
             .filter(|(slip, _)| slip.state == State::Undoing)
         {
-            let duty = lying.content.lock();
+            let pending = lying.content.lock();
             match slip.holder == self.holder {
                 true => has_seized = true,
                 false => {
-                    is_anothers |= lying.lock.strong_count() > 0 && duty.as_ref().is_some_and(PendingUndo::is_grave)
+                    is_anothers |= lying.lock.strong_count() > 0 && pending.as_ref().is_some_and(PendingUndo::is_grave)
                 }
             }
         }
@@ -111,10 +111,10 @@ impl LeaseStore for MemoryLeaseStore {
         Ok(self.remaining().keys().cloned().collect())
     }
 
-    fn put(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<bool, NodeError> {
+    fn put(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<bool, NodeError> {
         self.room()?;
         let lock = Arc::new(());
-        let content = Arc::new(Mutex::new(Some(duty.clone())));
+        let content = Arc::new(Mutex::new(Some(pending.clone())));
         let lying = Lying {
             content: Arc::clone(&content),
             lock: Arc::downgrade(&lock),
@@ -124,10 +124,10 @@ impl LeaseStore for MemoryLeaseStore {
         Ok(true)
     }
 
-    fn append(&mut self, slip: &LeaseName, duty: &PendingUndo) -> Result<(), NodeError> {
+    fn append(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<(), NodeError> {
         self.room()?;
         if let Some((content, _)) = self.mine.get(&slip.run) {
-            *content.lock() = Some(duty.clone());
+            *content.lock() = Some(pending.clone());
         }
         Ok(())
     }
@@ -194,21 +194,25 @@ mod tests {
         let cluster = FakeCluster::new(Shape::SINGLE);
         let board = Board::default();
         let leases = |holder: &str, store: &str| {
-            let shelf = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
-            let mut leases = Leases::new(Box::new(shelf), holder.to_owned(), Arc::new(cluster.clock().clone()));
+            let lease_store = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
+            let mut leases = Leases::new(
+                Box::new(lease_store),
+                holder.to_owned(),
+                Arc::new(cluster.clock().clone()),
+            );
             leases.set_owner(owner(store));
             leases
         };
         let run: RunId = "20261122T030000Z".parse().unwrap();
         let mut first = leases("a1", "one");
-        let noted = first.note(&run, Duration::from_secs(120), |duty| duty.start = true);
+        let noted = first.note(&run, Duration::from_secs(120), |pending| pending.start = true);
         noted.unwrap();
         let claimant = |store: &str| Claimant {
             owner: Some(owner(store)),
             runs: vec![run.clone()],
         };
         let taken = leases("a2", "another").take(&claimant("another")).await.unwrap();
-        assert!(matches!(taken, Taken::ByAnother(duty) if duty.owner == Some(owner("one"))));
+        assert!(matches!(taken, Taken::ByAnother(pending) if pending.owner == Some(owner("one"))));
         assert!(first.is_ours(&run));
         // The same run on another connection.
         assert_eq!(leases("a3", "one").take(&claimant("one")).await.unwrap(), Taken::Done);
@@ -220,12 +224,16 @@ mod tests {
         let cluster = FakeCluster::new(Shape::SINGLE);
         let board = Board::default();
         let leases = |holder: &str| {
-            let shelf = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
-            Leases::new(Box::new(shelf), holder.to_owned(), Arc::new(cluster.clock().clone()))
+            let lease_store = MemoryLeaseStore::new(board.clone(), cluster.clone(), "x1".parse().unwrap());
+            Leases::new(
+                Box::new(lease_store),
+                holder.to_owned(),
+                Arc::new(cluster.clock().clone()),
+            )
         };
         let run: RunId = "20261122T030000Z".parse().unwrap();
         let (mut first, mut second) = (leases("a1"), leases("a2"));
-        let noted = first.note(&run, Duration::from_secs(120), |duty| duty.start = true);
+        let noted = first.note(&run, Duration::from_secs(120), |pending| pending.start = true);
         noted.unwrap();
         let claimant = Claimant {
             owner: None,
