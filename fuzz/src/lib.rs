@@ -38,7 +38,7 @@ use kbo_core::secret::Secret;
 use kbo_core::topics::ClusterContents;
 use kbo_kafka::client::fuzzing::{decode_answers, read_jaas, read_scram_server};
 use kbo_kafka::files::checkpoint::Offsets;
-use kbo_kafka::files::metadata::{Held, Image};
+use kbo_kafka::files::metadata::{Image, LogDirContents};
 use kbo_kafka::files::records::records_of;
 use kbo_kafka::files::segment::{Verifier, stable_prefix};
 use kbo_kafka::files::{meta_properties, metadata, rules};
@@ -345,7 +345,7 @@ pub fn metadata_log(data: &[u8]) {
     let open = || -> std::io::Result<Box<dyn std::io::Read>> { Ok(Box::new(std::io::Cursor::new(data.to_vec()))) };
     for name in ["00000000000000000000.log", "00000000000000000007-0000000001.checkpoint"] {
         if let Ok(image) = metadata::read(&[metadata::Part { name, open: &open }]) {
-            let _ = metadata::check(&image, 1, &[Held::default()]);
+            let _ = metadata::check(&image, 1, &[LogDirContents::default()]);
         }
     }
     let mut image = Image::default();

@@ -3,7 +3,8 @@
 macro_rules! flaw {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+        #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
+        #[serde(transparent)]
         #[error("{0}")]
         pub struct $name(pub String);
 

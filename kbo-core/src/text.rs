@@ -126,7 +126,7 @@ pub fn unit_of(bytes: u64) -> (u64, &'static str) {
 pub fn human(bytes: u64) -> String {
     match unit_of(bytes) {
         (1, name) => format!("{bytes} {name}"),
-        (unit, name) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
+        (unit, name) => format!("{}.{} {name}", bytes / unit, bytes % unit / (unit >> 10) * 10 / 1024),
     }
 }
 

@@ -73,6 +73,10 @@ impl Error {
         self
     }
 
+    pub(crate) fn is_caused_by<E: std::error::Error + 'static>(&self) -> bool {
+        self.cause.0.as_ref().is_some_and(|cause| cause.is::<E>())
+    }
+
     /// Adds a hint: what to do next.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {

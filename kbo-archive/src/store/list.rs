@@ -1,7 +1,6 @@
 //! Listing the backups of a store.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::{Listed, Pin, Place, StoreError};
@@ -36,7 +35,7 @@ pub(super) fn list(layout: &Layout) -> Result<Vec<Listed>, StoreError> {
                 missing: missing.or_else(|| health.of_bytes().map(ToString::to_string)),
                 health,
                 worse_copy: None,
-                manifest: manifest.map_err(|error| reason(&error)),
+                manifest: manifest.map_err(|error| reason(&error).into()),
                 id: found.id,
                 kind: found.kind,
                 pinned: found.pinned,

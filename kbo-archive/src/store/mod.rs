@@ -76,7 +76,7 @@ pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, menti
 pub use served::{Pruned, Served, ServedWriter};
 pub use thread::on_thread;
 pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
-pub use verify::{ArchiveSource, ArchiveSource as Held, verify_backup, verify_deep, verify_held};
+pub use verify::{ArchiveSource, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
 
 /// A store in a directory. Opening it changes nothing; the first lock or backup creates it.

@@ -327,7 +327,7 @@ fn latest<'a>(
 fn candidate<'a>(backup: &'a Listed, identity: &Identity, wanted: Wanted<'_>) -> Option<Result<&'a Manifest, Why>> {
     let manifest = match &backup.manifest {
         // It may belong to this cluster, since that cannot be determined. Its folder tells the kind.
-        Err(why) if wanted.is_held_by(backup.kind, None) => return Some(Err(Why::Damaged(why.clone()))),
+        Err(why) if wanted.is_held_by(backup.kind, None) => return Some(Err(Why::Damaged(why.to_string()))),
         Err(_) => return None,
         // Nobody has asked for such a backup. After a wipe it is pinned and wanted, unless a restore was to replace its data.
         Ok(manifest) if manifest.precedes_restore() || manifest.is_for_safety() && backup.pin.is_none() => return None,
@@ -396,7 +396,7 @@ fn fitting<'a>(backup: &'a Listed, identity: &Identity, wanted: Wanted<'_>) -> R
     let id = || backup.id.clone();
     let manifest = backup.manifest.as_ref().map_err(|why| SelectError::Damaged {
         id: id(),
-        why: why.clone(),
+        why: why.to_string(),
     })?;
     if let Belonging::OtherName(of) = identity.of(manifest) {
         let wanted = identity.name.clone();

@@ -77,7 +77,7 @@ async fn a_damaged_manifest_is_listed_with_the_reason_beside_the_good_ones() {
     let listed = store.list().await.unwrap();
     let reasons: Vec<_> = listed
         .iter()
-        .map(|one| one.manifest.as_ref().err().map_or("", String::as_str))
+        .map(|one| one.manifest.as_ref().err().map_or("", |why| &why.0))
         .collect();
     assert_eq!(reasons.len(), 4);
     assert!(

@@ -259,7 +259,7 @@ async fn a_manifest_that_its_checksums_do_not_know_is_not_acted_on_and_is_listed
     let (temp, store) = new_store();
     sample_backup(&store, &temp.path().join("nodes")).await;
     change(&store.folder(&id(ID)).await.unwrap(), "manifest.json", turned);
-    let why = store.list().await.unwrap()[0].manifest.clone().unwrap_err();
+    let why = store.list().await.unwrap()[0].manifest.clone().unwrap_err().0;
     assert!(why.contains("does not match SHA256SUMS"), "{why}");
     let error = store.manifest(&id(ID)).await.unwrap_err().to_string();
     assert!(error.contains("does not match SHA256SUMS"), "{error}");
@@ -275,7 +275,7 @@ async fn a_manifest_whose_time_is_not_that_of_its_id_is_damaged() {
     forge(&store.folder(&id(ID)).await.unwrap(), |manifest| {
         manifest["created"] = "2026-11-29T03:00:00Z".into();
     });
-    let why = store.list().await.unwrap()[0].manifest.clone().unwrap_err();
+    let why = store.list().await.unwrap()[0].manifest.clone().unwrap_err().0;
     assert!(why.contains("2026-11-29T03:00:00Z") && why.contains(ID), "{why}");
 }
 
@@ -347,7 +347,7 @@ async fn a_link_or_a_pipe_in_place_of_a_manifest_is_damage_that_is_listed() {
             _ => std::os::unix::fs::symlink(&elsewhere, &manifest).unwrap(),
         }
         let listed = store.list().await.unwrap();
-        let why = listed[0].manifest.clone().unwrap_err();
+        let why = listed[0].manifest.clone().unwrap_err().0;
         assert!(why.contains(what), "{why}");
         assert_eq!(store.sweep().await.unwrap(), []);
         let error = verify_backup(&store, &id(ID), Arc::new(|_, _, _| {}))

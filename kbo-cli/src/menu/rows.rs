@@ -24,7 +24,12 @@ pub(super) fn of_cluster<'a>(listed: &'a [Listed], cluster: &str) -> Vec<&'a Lis
 
 /// The damage visible without reading the archives, if any.
 pub(super) fn damage(backup: &Listed) -> Option<&String> {
-    backup.manifest.as_ref().err().or(backup.missing.as_ref())
+    backup
+        .manifest
+        .as_ref()
+        .err()
+        .map(|why| &why.0)
+        .or(backup.missing.as_ref())
 }
 
 /// A backup as a table row.

@@ -28,7 +28,7 @@ pub(super) struct Keeper<'a> {
 }
 
 impl Keeper<'_> {
-    /// Continues a duty that has started a companion. Any other outcome is returned as it is.
+    /// Continues a pending undo that has started a companion. Any other outcome is returned as it is.
     pub(super) async fn keep_up(&self, leases: &mut Leases, outcome: UndoOutcome) -> UndoOutcome {
         let mut alone = match outcome {
             UndoOutcome::Out {

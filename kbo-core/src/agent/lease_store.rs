@@ -42,7 +42,7 @@ pub trait LeaseStore: Send + Sync {
     /// Creates and locks a lease. Returns false if the node has no place for it yet.
     fn put(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<bool, NodeError>;
 
-    /// Appends the new state of a duty to a lease that this agent has created.
+    /// Appends the new state of a pending undo to a lease that this agent has created.
     fn append(&mut self, slip: &LeaseName, pending: &PendingUndo) -> Result<(), NodeError>;
 
     /// Renames a lease, whoever holds it. Returns false if it no longer exists. A lock is kept.

@@ -1,6 +1,6 @@
 //! The leases that one agent holds on a node, and those that it takes over from other agents.
 //!
-//! Renaming a lease decides who has the duty. An agent renames its own lease before it undoes, and another agent's to
+//! Renaming a lease decides who has the pending undo. An agent renames its own lease before it undoes, and another agent's to
 //! take it over; only one rename succeeds.
 //!
 //! A lease is a journal whose entries each hold the complete [`PendingUndo`]. An entry is durable before the step that it
@@ -90,7 +90,7 @@ impl Leases {
         self.held.values().map(|held| held.pending.clone()).collect()
     }
 
-    /// Changes a run's duty, taking the lease first if necessary. Durable on return.
+    /// Changes a run's pending undo, taking the lease first if necessary. Durable on return.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
@@ -255,7 +255,7 @@ impl Leases {
         Ok(!self.has_abandoned(found) && self.take_over(found).await?)
     }
 
-    /// Returns whether there was a duty to take over.
+    /// Returns whether there was a pending undo to take over.
     async fn take_over(&mut self, found: &LeaseName) -> Result<bool, NodeError> {
         let mine = self.slip(&found.run, State::Claimed);
         if !self.lease_store.rename(found, &mine)? {
@@ -378,13 +378,13 @@ impl Leases {
         self.held.get(run).is_some_and(|held| held.pending.fired)
     }
 
-    /// Claims a duty exclusively, so that nobody takes it over while it is carried out. Returns false if somebody
+    /// Claims a pending undo exclusively, so that nobody takes it over while it is carried out. Returns false if somebody
     /// already has.
     pub fn seize(&mut self, run: &RunId) -> bool {
         self.move_to(run, State::Undoing) || planted::is(Planted::TwoUndoers)
     }
 
-    /// Allows others to take over a seized duty again.
+    /// Allows others to take over a seized pending undo again.
     pub fn yield_back(&mut self, run: &RunId) -> bool {
         self.move_to(run, State::Held)
     }

@@ -38,6 +38,7 @@ mod pending_undo;
 mod power;
 mod session;
 mod standing;
+mod swaps;
 mod undo;
 
 pub use host::Host;

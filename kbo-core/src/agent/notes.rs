@@ -11,7 +11,7 @@ use crate::ids::RunId;
 use crate::ports::node::{NodeError, StartedAlone};
 
 impl Leases {
-    /// Turns a completed duty into a note about the started container. If there is no file, or it cannot be written,
+    /// Turns a completed pending undo into a note about the started container. If there is no file, or it cannot be written,
     /// the lease is released instead.
     pub fn leave_note(&mut self, run: &RunId, alone: StartedAlone) {
         let noted = self.note(run, Duration::ZERO, |pending| {

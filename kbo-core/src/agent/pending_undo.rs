@@ -64,7 +64,7 @@ fn usual_stop() -> Duration {
 }
 
 impl PendingUndo {
-    /// The duty of a run that has changed nothing yet except for its work folder.
+    /// The pending undo of a run that has changed nothing yet except for its work folder.
     pub fn new(run: RunId, grace: Duration) -> Self {
         Self {
             run,

@@ -50,7 +50,7 @@ impl Default for UndoLimits {
 /// Time for Kafka to stop if the data on which it runs will be discarded.
 const DISCARDED: Duration = Duration::from_secs(10);
 
-/// Waits for the grace period of each duty, then carries out those that nobody has taken over.
+/// Waits for the grace period of each pending undo, then carries out those that nobody has taken over.
 pub(super) async fn undo(node: &dyn Host, leases: &mut Leases, limits: &UndoLimits, clock: &dyn Clock) {
     for pending in leases.pending_undos() {
         let is_watched = awaits_controllers(node, &pending);
@@ -124,7 +124,7 @@ async fn is_kept_for(time: Duration, leases: &Leases, run: &RunId, limits: &Undo
     true
 }
 
-/// Returns whether the duty is over, because it is done or somebody else has taken it.
+/// Returns whether the pending undo is over, because it is done or somebody else has taken it.
 async fn undo_one(
     node: &dyn Host,
     leases: &mut Leases,
@@ -167,7 +167,7 @@ async fn undo_one(
     }
 }
 
-/// Why a duty is carried out.
+/// Why a pending undo is carried out.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
     /// The client has vanished.
@@ -176,7 +176,7 @@ pub(super) enum Occasion<'a> {
     Claim,
 }
 
-/// Result of carrying out a duty.
+/// Result of carrying out a pending undo.
 pub(super) enum UndoOutcome {
     /// Done. The lease is still held.
     Out {
@@ -185,15 +185,15 @@ pub(super) enum UndoOutcome {
         /// The container that was started.
         started: Option<StartedAlone>,
     },
-    /// Somebody else has taken over the duty.
+    /// Somebody else has taken over the pending undo.
     BySomebodyElse,
-    /// The node stays down, because its start may wipe the only copy of its records. The duty remains.
+    /// The node stays down, because its start may wipe the only copy of its records. The pending undo remains.
     Withheld,
-    /// Failed; the duty remains.
+    /// Failed; the pending undo remains.
     Failed(String),
 }
 
-/// Returns the node to the state described by its duty, without waiting. Restored data stay if the nodes of the dead
+/// Returns the node to the state described by its pending undo, without waiting. Restored data stay if the nodes of the dead
 /// run had agreed to keep them.
 pub(super) async fn carry_out(
     node: &dyn Host,
@@ -473,7 +473,7 @@ async fn start_unless_stopped_by_another(
     Ok(now.map_or(Started::Unknown, Started::Now))
 }
 
-/// Stops the container and swaps its data back. If it was down already, somebody else has left it so, and `duty.left` stays.
+/// Stops the container and swaps its data back. If it was down already, somebody else has left it so, and `pending.left` stays.
 async fn take_back(
     node: &dyn Host,
     leases: &mut Leases,
@@ -553,7 +553,7 @@ where
 }
 
 /// Waits until a majority of the controllers accepts connections, as a quorum requires. Returns false if it does not come,
-/// or if somebody else has taken over the duty.
+/// or if somebody else has taken over the pending undo.
 async fn controllers(
     node: &dyn Host,
     leases: &Leases,

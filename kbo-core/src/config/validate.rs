@@ -234,7 +234,7 @@ fn settings(raw: &Raw) -> Result<Settings, ConfigError> {
         allow_degraded: raw.backup.allow_degraded.unwrap_or(default.allow_degraded),
         retired: raw.cluster.retired.iter().flatten().copied().collect(),
         has_repository: (raw.storage.repository.as_deref()).is_some_and(|path| !path.as_os_str().is_empty()),
-        append_only: raw.storage.append_only.unwrap_or(default.append_only),
+        append_only: default.append_only,
         ..default
     })
 }

@@ -100,7 +100,7 @@ pub struct Plan {
     /// The companions that have steps, in start order. The start of one includes the wait until it is ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub companions: Vec<NodeName>,
-    /// The directories of Streams applications that a restore sets aside, by companion. Each companion has a swap, if need be of no dataset.
+    /// The directories of Streams applications that a restore sets aside, by companion. Each companion has a swap, if need be of nothing else.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub streams: Streams,
     /// Notes for the operator.

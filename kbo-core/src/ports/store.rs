@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backups::health::{Health, Verdict};
+use crate::flaw::Defect;
 use crate::ids::{BackupId, BackupName, ClusterName};
 use crate::inventory::Dataset;
 use crate::manifest::{BackupKind, FileRecord, Manifest, Sha256};
@@ -144,7 +145,7 @@ pub struct Listed {
     /// Reason and origin of the pin, if recorded.
     pub pin: Option<Pin>,
     /// Its manifest, or the reason why it cannot be read.
-    pub manifest: Result<Manifest, String>,
+    pub manifest: Result<Manifest, Defect>,
     /// Why it cannot be restored: by the names and sizes of the archives, or by its `health`. This does not replace a verification.
     pub missing: Option<String>,
     /// Which store has it, if the central machine has several.
@@ -202,7 +203,13 @@ impl Listed {
 
     /// What is wrong with the copy; `None` if nothing is known. Flaws of the source data are in the manifest instead.
     pub fn damage(&self) -> Option<String> {
-        let of_files = self.manifest.as_ref().err().or(self.missing.as_ref()).cloned();
+        let of_files = self
+            .manifest
+            .as_ref()
+            .err()
+            .map(|why| &why.0)
+            .or(self.missing.as_ref())
+            .cloned();
         of_files.or_else(|| self.health.faults().first().map(ToString::to_string))
     }
 

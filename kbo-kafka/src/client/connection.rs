@@ -14,6 +14,8 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::config::Mechanism;
 use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use zeroize::Zeroize;
 
 use super::messages::{ApiRequest, ApiVersions};
@@ -154,6 +156,7 @@ impl Attempt<'_> {
         })?;
         // Requests are small and followed by a wait. The connection also works without this option.
         drop(stream.set_nodelay(true));
+        let socket = stream.try_clone().map_err(|error| ClientError::NotYet(plain(&error)))?;
         let stream = DeadlineStream {
             stream,
             deadline: self.deadline,
@@ -164,6 +167,7 @@ impl Attempt<'_> {
         };
         Ok(Connection {
             stream,
+            socket,
             correlation: 0,
             mechanism: None,
         })
@@ -212,12 +216,19 @@ impl<T: Read + Write + Send> ReadWrite for T {}
 /// An open connection. It processes one request at a time.
 pub(crate) struct Connection {
     stream: Box<dyn ReadWrite>,
+    /// The socket below `stream`.
+    socket: TcpStream,
     correlation: i32,
     /// The SASL mechanism with which it has logged in.
     pub(crate) mechanism: Option<Mechanism>,
 }
 
 impl Connection {
+    /// Between two requests, there is something to read only if the connection has ended.
+    pub(crate) fn is_open(&self) -> bool {
+        recv(&self.socket, &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT).is_err_and(|error| error == Errno::AGAIN)
+    }
+
     fn api_versions(&mut self) -> Result<ApiVersions, ClientError> {
         let oldest = ApiVersionsRequest::VERSIONS.min;
         let mut version = ApiVersionsRequest::VERSIONS.max;

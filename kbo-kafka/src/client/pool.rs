@@ -146,7 +146,7 @@ impl Client {
     /// A connection has one deadline for all its requests, so it is used again only while most of its time is left.
     fn connection(&self, address: &str) -> Result<(Instant, Broker), ClientError> {
         let idle = self.idle.lock().remove(address);
-        match idle.filter(|(since, _)| since.elapsed() < self.limit / 4) {
+        match idle.filter(|(since, broker)| since.elapsed() < self.limit / 4 && broker.is_open()) {
             Some(idle) => Ok(idle),
             None => Ok((Instant::now(), self.reach(address, |attempt| self.connect(attempt))?)),
         }

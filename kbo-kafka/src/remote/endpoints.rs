@@ -21,7 +21,7 @@ pub fn of_broker(
     credentials: &Credentials,
 ) -> Result<Vec<Result<ClientEndpoint, NodeError>>, NodeError> {
     let listeners = listener::broker_listeners(config, credentials)?.into_iter();
-    let entrances = listeners.map(|(endpoint, protocol)| {
+    let endpoints = listeners.map(|(endpoint, protocol)| {
         credentials.suffice(config, &endpoint.name, protocol)?;
         let (host, port) = listener::advertised(config, endpoint, Side::Broker)
             .or_else(|| {
@@ -31,24 +31,24 @@ pub fn of_broker(
             })
             .or_else(|| listener::candidates(endpoint, None, addresses).into_iter().next())
             .ok_or_else(|| unusable(format!("listener {} has no known address", endpoint.name)))?;
-        entrance(
+        endpoint_at(
             shown(&host, port),
             &credentials.login(config, &endpoint.name, protocol)?,
         )
     });
-    Ok(entrances.collect())
+    Ok(endpoints.collect())
 }
 
-/// Entrances at these addresses, with the credentials in a file such as Kafka's tools take as `--command-config`. Without one, they use
+/// Endpoints at these addresses, with the credentials in a file such as Kafka's tools take as `--command-config`. Without one, they use
 /// neither TLS nor SASL. Blocks.
 ///
 /// # Errors
 /// Fails if the file, or a store that it names, cannot be used.
-pub fn entrances_at(addresses: &[String], properties: Option<&Path>) -> Result<Vec<ClientEndpoint>, NodeError> {
+pub fn endpoints_at(addresses: &[String], properties: Option<&Path>) -> Result<Vec<ClientEndpoint>, NodeError> {
     let login = properties.map(login_of).transpose()?.unwrap_or_default();
     addresses
         .iter()
-        .map(|address| entrance(address.clone(), &login))
+        .map(|address| endpoint_at(address.clone(), &login))
         .collect()
 }
 
@@ -81,7 +81,7 @@ fn login_of(file: &Path) -> Result<Login, NodeError> {
     }
 }
 
-fn entrance(address: String, login: &Login) -> Result<ClientEndpoint, NodeError> {
+fn endpoint_at(address: String, login: &Login) -> Result<ClientEndpoint, NodeError> {
     Ok(ClientEndpoint {
         address,
         tls: login.tls.as_ref().map(trust).transpose()?,

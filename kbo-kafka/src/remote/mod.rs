@@ -17,7 +17,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use endpoints::{entrances_at, of_broker};
+pub use endpoints::{endpoints_at, of_broker};
 use kbo_core::ports::endpoints::ClientEndpoint;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
@@ -87,15 +87,15 @@ impl Remote {
     ///
     /// # Errors
     /// Fails with the address and the reason.
-    pub fn enter(entrance: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
+    pub fn enter(endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
         Producer::check_built_in()?;
-        let remote = Self::enter_for(REPLAY_ACLS, entrance, cancel)?;
+        let remote = Self::enter_for(REPLAY_ACLS, endpoint, cancel)?;
         remote.client.prove_brokers()?;
         Ok(remote)
     }
 
-    fn enter_for(acls: &'static str, entrance: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
-        let client = Client::enter(entrance, acls)?;
+    fn enter_for(acls: &'static str, endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
+        let client = Client::enter(endpoint, acls)?;
         Ok(Self { client, cancel })
     }
 

@@ -89,9 +89,9 @@ pub struct Groups {
 
 impl ClusterReader {
     /// Logs in, and lists the topics.
-    pub fn enter(entrance: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
+    pub fn enter(endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
         let mut reader = Self {
-            remote: Remote::enter_for(ACLS, entrance, cancel)?,
+            remote: Remote::enter_for(ACLS, endpoint, cancel)?,
             topics: BTreeMap::new(),
             missing: RefCell::default(),
             vanished: Cell::default(),

@@ -9,12 +9,12 @@ use super::*;
 use crate::files::records::Record;
 
 fn enter(servers: &str) -> Remote {
-    let entrance = ClientEndpoint {
+    let endpoint = ClientEndpoint {
         address: servers.split(',').next().unwrap().to_owned(),
         tls: None,
         sasl: None,
     };
-    Remote::enter(entrance, Cancel::default()).unwrap()
+    Remote::enter(endpoint, Cancel::default()).unwrap()
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 
 use kbo_core::ports::node::TopicSetup;
 use kbo_kafka::files::meta_properties;
-use kbo_kafka::files::metadata::{Held, Image, Part, check, read, read_in, record, uuid};
+use kbo_kafka::files::metadata::{Image, LogDirContents, Part, check, read, read_in, record, uuid};
 
 const LOG: (&str, &[u8]) = (
     "00000000000000000000.log",
@@ -47,7 +47,7 @@ fn topics(image: &Image) -> BTreeMap<&str, Vec<i32>> {
 }
 
 /// The content of the node's log dirs.
-fn held() -> Vec<Held> {
+fn held() -> Vec<LogDirContents> {
     let dirs = [
         vec![
             "__cluster_metadata-0",
@@ -60,7 +60,7 @@ fn held() -> Vec<Held> {
     ];
     dirs.into_iter()
         .zip(METAS)
-        .map(|(dirs, meta)| Held {
+        .map(|(dirs, meta)| LogDirContents {
             id: meta_properties::parse(meta).directory_id.and_then(|id| uuid(&id)),
             dirs: dirs.into_iter().map(str::to_owned).collect(),
         })

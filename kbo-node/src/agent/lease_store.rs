@@ -1,7 +1,7 @@
 //! Stores a node's leases on its disk.
 //!
 //! A lease is the file `<parent>/.kbo/lease-<run>-<node>.<holder>.json` beside the node's first data directory. Each
-//! line contains the complete duty and is synced. The holder keeps the file open and locked.
+//! line contains the complete pending undo and is synced. The holder keeps the file open and locked.
 //!
 //! Another kbo.toml may call the node differently, or list another log dir first. So a line before the duties names the
 //! container and the directory, and agents look for such leases beside all log dirs. Older agents skip that line.
@@ -284,7 +284,7 @@ impl LeaseStore for DiskLeaseStore {
     fn read(&self, slip: &LeaseName) -> Result<Option<PendingUndo>, NodeError> {
         let path = self.place(slip);
         let mut lease = last_line(&path).map_err(|error| failed("read", &path, &error))?;
-        // Up to 0.5, the Streams state is called `config`, which no companion has.
+        // In the file, the Streams state is called `config`, which no companion has. The agents of all versions read that.
         for dataset in lease.iter_mut().flat_map(|lease| &mut lease.swapped) {
             if self.is_of_companion && *dataset == Dataset::Config {
                 *dataset = Dataset::StreamsState;
@@ -360,7 +360,15 @@ fn sync_removal(path: &Path) -> std::io::Result<()> {
 }
 
 fn append(file: &mut File, pending: &PendingUndo) -> std::io::Result<()> {
-    let mut line = serde_json::to_vec(pending)?;
+    let mut stored = pending.clone();
+    for dataset in stored
+        .swapped
+        .iter_mut()
+        .filter(|dataset| **dataset == Dataset::StreamsState)
+    {
+        *dataset = Dataset::Config;
+    }
+    let mut line = serde_json::to_vec(&stored)?;
     line.push(b'\n');
     file.seek(SeekFrom::End(0))?;
     file.write_all(&line)?;

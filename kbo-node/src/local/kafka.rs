@@ -192,7 +192,7 @@ impl LocalNode {
         Ok((config?, addresses, around))
     }
 
-    async fn entrances(&self) -> Result<ClientEndpoints, NodeError> {
+    async fn endpoints(&self) -> Result<ClientEndpoints, NodeError> {
         let (config, addresses, surroundings) = self.kafka_now().await?;
         let (access, dirs) = (self.spec.kafka.clone(), self.spec.dirs_of(&[Dataset::Data]));
         blocking(move || {
@@ -267,7 +267,7 @@ impl NodeKafka for LocalNode {
                 .map(KafkaAnswer::AnonymousWrites);
         }
         if question == KafkaQuestion::ClientEndpoints {
-            return self.entrances().await.map(KafkaAnswer::ClientEndpoints);
+            return self.endpoints().await.map(KafkaAnswer::ClientEndpoints);
         }
         if let Some(pod) = &self.pod
             && let Some(why) = pod.awaited().await?

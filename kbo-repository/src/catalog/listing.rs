@@ -87,7 +87,7 @@ pub(crate) fn entry(backup: &Backup, manifest: Result<Manifest, Error>) -> Liste
         missing: backup.record.health.of_bytes().map(ToString::to_string),
         health: backup.record.health.clone(),
         worse_copy: None,
-        manifest: manifest.map_err(|error| chain(&error)),
+        manifest: manifest.map_err(|error| chain(&error).into()),
     }
 }
 
@@ -136,7 +136,7 @@ fn unidentified(snapshot: Unreadable) -> Listed {
         kind: BackupKind::Cluster,
         pinned: false,
         pin: None,
-        manifest: Err(snapshot.why),
+        manifest: Err(snapshot.why.into()),
         missing: None,
         place: Place::Repository { added: None },
         health,

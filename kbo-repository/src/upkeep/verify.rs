@@ -152,8 +152,8 @@ fn report(backup: Listed, mut findings: Vec<String>, found: &Checked) -> VerifyR
                 });
             }
         }
-        Err(why) if findings.contains(&why) => {}
-        Err(why) => findings.push(why),
+        Err(why) if findings.contains(&why.0) => {}
+        Err(why) => findings.push(why.0),
     }
     VerifyReport {
         id: backup.id,

@@ -46,7 +46,7 @@ pub struct Hosts {
 /// A line to a host. It can have one template, and one branch of that.
 pub struct Host {
     pub line: Line,
-    entrance: HostAddress,
+    host_address: HostAddress,
     interface: Ipv4Addr,
     container: Box<ContainerInspectResponse>,
     program: PathBuf,
@@ -111,7 +111,7 @@ impl Hosts {
                     Ok(line) => {
                         return Ok(Host {
                             line,
-                            entrance: network.entrance(&found)?,
+                            host_address: network.host_address(&found)?,
                             interface: network.interface(),
                             container: Box::new(found),
                             program: program.to_owned(),
@@ -299,7 +299,10 @@ impl Host {
             if supplied.is_ok() {
                 supplied = self.supply(hosts).await;
             }
-            if let Some(info) = self.ask(Order::Start(wanted.clone(), self.entrance.clone())).await? {
+            if let Some(info) = self
+                .ask(Order::Start(wanted.clone(), self.host_address.clone()))
+                .await?
+            {
                 return Ok(info);
             }
             if first_miss.get_or_insert_with(Instant::now).elapsed() > QUIET * 2 {
@@ -319,7 +322,7 @@ impl Host {
     }
 
     async fn supply(&mut self, hosts: &Hosts) -> Result<(), NodeError> {
-        let offers = match self.ask(Order::Demand(self.entrance.clone())).await? {
+        let offers = match self.ask(Order::Demand(self.host_address.clone())).await? {
             None => return Ok(()),
             Some(Demand::Forwarder(route)) => {
                 hosts
@@ -328,7 +331,7 @@ impl Host {
             }
             Some(Demand::Ports(count)) => {
                 let (address, now) = (
-                    self.entrance.address,
+                    self.host_address.address,
                     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
                 );
                 let drawing = tokio::task::spawn_blocking(move || rota::draw(&rota::file(), address, count, now));

@@ -93,7 +93,7 @@ impl Network {
     }
 
     /// Where clients reach a host that runs.
-    pub(super) fn entrance(&self, host: &ContainerInspectResponse) -> Result<HostAddress, NodeError> {
+    pub(super) fn host_address(&self, host: &ContainerInspectResponse) -> Result<HostAddress, NodeError> {
         let Self::Named(name) = self else {
             let forwarded = published(host, FORWARDED).unwrap_or_default();
             return Ok(HostAddress {

@@ -18,6 +18,8 @@ use kbo_kafka::client::{Client, ClientError, patiently};
 use super::setup::Member;
 use super::{ROOT, Subject, logs, unpacked};
 
+/// Time for a broker to answer. The nodes are not looked at meanwhile.
+const ANSWER: Duration = Duration::from_secs(25);
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -118,7 +120,9 @@ impl Inquiry {
     pub(super) fn run(mut self, progress: Progress<'_>) -> Result<Rehearsal, NodeError> {
         let (begun, mut rehearsal) = (Instant::now(), Rehearsal::default());
         let brokers = self.members.iter().filter(|member| member.is_broker());
-        let brokers: BTreeMap<i32, Client> = brokers.map(|member| (member.id, Client::at(member.address))).collect();
+        let brokers: BTreeMap<i32, Client> = brokers
+            .map(|member| (member.id, Client::at(member.address).within(ANSWER)))
+            .collect();
         let failures = self.operational(&brokers, progress)?;
         let mut unjudged = vec![];
         if failures.is_empty() {

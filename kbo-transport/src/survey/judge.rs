@@ -192,19 +192,7 @@ pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, N
         );
     }
     let mut warnings = vec![];
-    let node_id = told
-        .get("node.id")
-        .map_or(("broker.id", told.get("broker.id")), |id| ("node.id", Some(id)));
-    let node_id = match node_id {
-        (key, Some(id)) => {
-            let number = id.parse().ok();
-            if number.is_none() {
-                warnings.push(told.wrong(key, id).message);
-            }
-            number
-        }
-        (_, None) => None,
-    };
+    let node_id = node_id(&told, &mut warnings);
     let data = data(
         seen,
         &told,
@@ -255,6 +243,15 @@ pub fn node(seen: &InspectedContainer, lent: &EngineFiles) -> Result<Surveyed, N
         },
         warnings,
     })
+}
+
+fn node_id(told: &EffectiveConfig, warnings: &mut Vec<String>) -> Option<i32> {
+    let (key, id) = ["node.id", "broker.id"]
+        .into_iter()
+        .find_map(|key| Some((key, told.get(key)?)))?;
+    id.parse()
+        .inspect_err(|_| warnings.push(told.wrong(key, id).message))
+        .ok()
 }
 
 /// The node's role, with the value of `process.roles`.

@@ -127,6 +127,7 @@ pub struct Ignored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OtherBroker {
+    #[serde(rename = "with_zookeeper")]
     WithZooKeeper,
     NotKafka,
 }

@@ -220,7 +220,13 @@ impl BackupSummary {
             stored_bytes: listed.stored_bytes(),
             caveats: manifest.map(|manifest| manifest.caveats.clone()).unwrap_or_default(),
             degraded: manifest.map(|manifest| manifest.degraded.clone()).unwrap_or_default(),
-            damage: listed.manifest.as_ref().err().or(listed.missing.as_ref()).cloned(),
+            damage: listed
+                .manifest
+                .as_ref()
+                .err()
+                .map(|why| &why.0)
+                .or(listed.missing.as_ref())
+                .cloned(),
             faults: listed.health.faults().to_vec(),
             damaged_copy: listed.worse_copy.clone().map(|(place, damage)| DamagedCopy {
                 store: place.as_str(),

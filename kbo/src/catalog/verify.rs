@@ -246,7 +246,12 @@ impl Backups {
 
 /// What a listing of the store knows of a backup.
 fn quick_report(backup: &Listed) -> VerifyReport {
-    let finding = backup.manifest.as_ref().err().or(backup.missing.as_ref());
+    let finding = backup
+        .manifest
+        .as_ref()
+        .err()
+        .map(|why| &why.0)
+        .or(backup.missing.as_ref());
     let mut report = bare_report(&backup.id, finding.cloned());
     let archives = backup.manifest.iter().flat_map(|manifest| &manifest.archives);
     report.archives.extend(archives.map(|archive| ArchiveVerdict {

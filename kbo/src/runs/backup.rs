@@ -182,7 +182,7 @@ fn unfound(error: &SelectError, wanted: Wanted<'_>) -> Error {
 /// Why a backup cannot be read of which not even the id is known, if there is one.
 fn unidentified<'a>(listed: impl IntoIterator<Item = &'a Listed>) -> Option<&'a String> {
     let mut unread = listed.into_iter().filter(|backup| backup.health.is_uncertain());
-    unread.find_map(|backup| backup.manifest.as_ref().err())
+    unread.find_map(|backup| backup.manifest.as_ref().err().map(|why| &why.0))
 }
 
 /// A pin as of now, by the current user, for `StoreSession::pin`. An empty reason counts

@@ -109,7 +109,7 @@ impl Cluster {
                 continue;
             };
             (pin.name, pin.since) = (None, after(backup, pin.since));
-            if self.config().settings.append_only {
+            if self.0.orchestrator.settings.append_only {
                 pin.reason.get_or_insert_with(|| format!("had the name {name}"));
             }
             match pin.reason {

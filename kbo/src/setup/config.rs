@@ -222,12 +222,18 @@ pub(crate) fn nowhere() -> Error {
         "no configuration found; looked for {}; name one with --config FILE or KBO_CONFIG",
         looked.join(", ")
     ))
+    .caused_by(NoConfiguration)
 }
+
+/// The cause of [`nowhere`].
+#[derive(Debug, thiserror::Error)]
+#[error("no configuration found")]
+pub(crate) struct NoConfiguration;
 
 /// Whether no kbo.toml is named by the environment, or lies in one of the usual places.
 #[doc(hidden)]
 pub fn is_absent() -> bool {
-    load(None).is_err_and(|error| error.message == nowhere().message)
+    load(None).is_err_and(|error| error.is_caused_by::<NoConfiguration>())
 }
 
 /// Sections with keys that environment variables can set.

@@ -1,9 +1,10 @@
 //! Which backup is chosen, and which are skipped and why.
 
-use super::*;
 use kbo_core::manifest::NodeRecord;
 use kbo_core::ports::store::Place;
 use proptest::prelude::*;
+
+use super::*;
 
 fn backup(id: &str, kind: BackupKind, cluster: &str) -> Listed {
     let id: BackupId = id.parse().unwrap();
@@ -23,7 +24,7 @@ fn backup(id: &str, kind: BackupKind, cluster: &str) -> Listed {
 
 fn store() -> Vec<Listed> {
     let mut damaged = backup("20261125T030000Z", BackupKind::Cluster, "dev");
-    damaged.manifest = Err("truncated".to_owned());
+    damaged.manifest = Err("truncated".into());
     vec![
         backup("20261120T030000Z", BackupKind::Cluster, "dev"),
         backup("20261121T030000Z", BackupKind::Config, "dev"),
@@ -307,7 +308,7 @@ proptest! {
             let cluster = if *ours { "dev" } else { "test" };
             let mut backup = backup(&format!("202611{:02}T030000Z", day + 1), BackupKind::ALL[*kind], cluster);
             if !whole {
-                backup.manifest = Err("damaged".to_owned());
+                backup.manifest = Err("damaged".into());
             }
             backup
         }).collect();
@@ -325,7 +326,7 @@ proptest! {
 fn an_unreadable_manifest_is_damage_unless_its_kind_was_not_asked_for() {
     assert!(pick("20261125", &[]).unwrap_err().is_of_damage());
     let mut config = backup("20261125T030000Z", BackupKind::Config, "dev");
-    config.manifest = Err("truncated".to_owned());
+    config.manifest = Err("truncated".into());
     assert!(!pick_of(&[config], "latest", Wanted::Whole).unwrap_err().is_of_damage());
 }
 

@@ -23,7 +23,7 @@ use crate::preflight::refuses;
 use crate::run::cancel::Urgency;
 use crate::run::journal::Entry;
 use crate::run::machine::{Event, Operation, Phase, next_in};
-use crate::run::report::{Failure, Outcome, PhaseTime, Report, chain};
+use crate::run::report::{Cited, Failure, Outcome, PhaseTime, Report, chain};
 use crate::run::stopped_by::is_not_back;
 
 impl Orchestrator {
@@ -151,15 +151,22 @@ fn unsaved(mut prepared: Prepared, backup: Report) -> Report {
     } else {
         backup.outcome
     };
-    let mut verdict = format!("not begun, because kbo backs the records up first: {}", backup.verdict);
-    if backup.id.is_none() {
-        verdict += "; after a `kbo backup --cold`, or if you know that the start is harmless, --trust-restart does without that backup";
-    }
+    let way_out = match backup.id {
+        None => {
+            "; after a `kbo backup --cold`, or if you know that the start is harmless, --trust-restart does without that backup"
+        }
+        Some(_) => "",
+    };
+    let framed = |verdict: &str| format!("not begun, because kbo backs the records up first: {verdict}{way_out}");
     prepared.findings.splice(..0, backup.findings);
     Report {
         failures: backup.failures,
         not_back: backup.not_back,
-        ..unstarted(prepared, outcome, &verdict, None)
+        cited: backup.cited.map(|cited| Cited {
+            verdict: framed(&cited.verdict),
+            ..cited
+        }),
+        ..unstarted(prepared, outcome, &framed(&backup.verdict), None)
     }
 }
 

@@ -76,6 +76,11 @@ impl Broker {
         })
     }
 
+    /// Whether the broker has not closed the connection, as far as is known here.
+    pub(crate) fn is_open(&self) -> bool {
+        self.connection.is_open()
+    }
+
     /// The SASL mechanism of the login.
     pub(crate) fn mechanism(&self) -> Option<Mechanism> {
         self.connection.mechanism

@@ -27,7 +27,7 @@ pub use log::{Part, covered, gap, read, read_files};
 pub use moves::{Moment, Moves};
 pub use one_node::OneNode;
 pub use records::{Malformed, Reader};
-pub use replicas::{LogDirContents as Held, LogDirContents, MissingReplicas as Holding, MissingReplicas, check};
+pub use replicas::{LogDirContents, MissingReplicas, check};
 pub use verbatim::Verbatim;
 
 /// Kafka's `Uuid`.

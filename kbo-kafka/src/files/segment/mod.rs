@@ -38,7 +38,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-pub use verifier::{Keep, LastBatch, RecordBatch as Passed, RecordBatch, Verifier};
+pub use verifier::{Keep, LastBatch, RecordBatch, Verifier};
 
 /// Size of a batch header in bytes.
 pub const HEADER: usize = 61;

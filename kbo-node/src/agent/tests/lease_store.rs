@@ -154,6 +154,11 @@ async fn the_config_of_a_companion_in_a_lease_of_0_5_is_its_streams_state() {
             swapped.len() == 2 && swapped.contains(&meant) && swapped.contains(&Dataset::Data),
             "{swapped:?}"
         );
+        heir.note(&run(1), GRACE, |pending| pending.stopping = true).unwrap();
+        let written = last_line(&file(dir.path()).with_extension("").with_extension("y.json"))
+            .unwrap()
+            .unwrap();
+        assert!(written.stopping && written.swapped.contains(&Dataset::Config));
     }
 }
 

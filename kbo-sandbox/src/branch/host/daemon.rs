@@ -140,9 +140,9 @@ impl Daemon {
         &self,
         backup: &Unpacked,
         wanted: &BranchRequest,
-        entrance: &HostAddress,
+        host_address: &HostAddress,
     ) -> Result<Option<Server>, NodeError> {
-        self.gates(wanted, entrance)?
+        self.gates(wanted, host_address)?
             .map(|gates| self.start_behind(gates, backup, wanted))
             .transpose()
     }
@@ -161,13 +161,13 @@ impl Daemon {
         server
     }
 
-    fn gates(&self, wanted: &BranchRequest, entrance: &HostAddress) -> Result<Option<Arc<[Gate]>>, NodeError> {
+    fn gates(&self, wanted: &BranchRequest, host_address: &HostAddress) -> Result<Option<Arc<[Gate]>>, NodeError> {
         let (_runtime, mut ports, hostname) = (self.runtime.enter(), self.ports.lock(), wanted.hostname.as_deref());
         let first = match wanted.port {
             None => ports.take(Instant::now()).map(|port| Gate::new(port, hostname)),
-            Some(port) if entrance.forwarded.is_empty() => {
-                ports.vacate((entrance.address, port).into());
-                Some(Gate::fixed((entrance.address, port).into(), hostname)?)
+            Some(port) if host_address.forwarded.is_empty() => {
+                ports.vacate((host_address.address, port).into());
+                Some(Gate::fixed((host_address.address, port).into(), hostname)?)
             }
             Some(port) => Some(Gate::behind_proxy(hostname.unwrap_or("127.0.0.1"), port, None)?),
         };

@@ -129,9 +129,9 @@ impl Holder for Session<'_> {
                 Value::Null
             }
             Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2)?),
-            Order::Demand(entrance) => json!(self.demand(&entrance).map_err(cannot("open a port"))?),
+            Order::Demand(host_address) => json!(self.demand(&host_address).map_err(cannot("open a port"))?),
             Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
-            Order::Start(wanted, entrance) => json!(self.start(wanted, &entrance)?),
+            Order::Start(wanted, host_address) => json!(self.start(wanted, &host_address)?),
             Order::Detach => json!(self.detach()?),
             Order::Settle => json!(self.settle()?),
             Order::Release => json!(self.release()),
@@ -266,9 +266,9 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn demand(&mut self, entrance: &HostAddress) -> std::io::Result<Option<Demand>> {
+    fn demand(&mut self, host_address: &HostAddress) -> std::io::Result<Option<Demand>> {
         let (mut ports, mut awaited) = (self.host.ports.lock(), self.host.awaited.lock());
-        Ok(match ports.shortage(entrance, Instant::now()) {
+        Ok(match ports.shortage(host_address, Instant::now()) {
             Some(Shortage::Ports(count)) => Some(Demand::Ports(count)),
             Some(Shortage::Forwarded(ports)) if awaited.strong_count() == 0 => {
                 let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?;
@@ -291,13 +291,21 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn start(&mut self, mut wanted: BranchRequest, entrance: &HostAddress) -> Result<Option<BranchInfo>, NodeError> {
+    fn start(
+        &mut self,
+        mut wanted: BranchRequest,
+        host_address: &HostAddress,
+    ) -> Result<Option<BranchInfo>, NodeError> {
         // Through a forwarded port, all clients are the engine.
-        wanted.users.take_if(|_| !entrance.forwarded.is_empty());
+        wanted.users.take_if(|_| !host_address.forwarded.is_empty());
         let (host, backup) = (self.host, self.backup()?);
         // A spare with retention would lose records while it waits.
         let has_spares = !wanted.is_last && !wanted.lets_expire && wanted.port.is_none() && wanted.alias.is_none();
-        let hostname = wanted.hostname.clone().unwrap_or_else(|| entrance.address.to_string()) + ":";
+        let hostname = wanted
+            .hostname
+            .clone()
+            .unwrap_or_else(|| host_address.address.to_string())
+            + ":";
         // If the start fails, the next attempt finds the template, and the user the container's log.
         host.registry.lock().renew(&self.key, &wanted, wanted.idle);
         let limit = Spares::limit(holder::room(ROOT)?.memory);
@@ -311,18 +319,18 @@ impl<'a> Session<'a> {
             .filter_map(|spare| spare.join().ok()?)
             .find(|server| !server.is_lost())
             .filter(|server| server.gates[0].address().starts_with(&hostname) && server.asked == wanted.settings);
-        let server = match spare.map_or_else(|| host.start(backup, &wanted, entrance), |spare| Ok(Some(spare)))? {
+        let server = match spare.map_or_else(|| host.start(backup, &wanted, host_address), |spare| Ok(Some(spare)))? {
             Some(server) if server.open(host.java()?, &wanted)? => server,
             _ => return Ok(None),
         };
 
         let (is_warm, mut registry) = (self.host.java()?.jvms_for(1) == 0, host.registry.lock());
         if let Some(one) = registry.templates.get_mut(&self.key).filter(|_| has_spares && is_warm) {
-            let (backup, wanted, entrance) = (Arc::clone(&one.backup), wanted.clone(), entrance.clone());
+            let (backup, wanted, host_address) = (Arc::clone(&one.backup), wanted.clone(), host_address.clone());
             one.spares
-                .refill(move || host.start(&backup, &wanted, &entrance).ok().flatten());
+                .refill(move || host.start(&backup, &wanted, &host_address).ok().flatten());
         }
-        let branch = Branch::new(server, (&self.key, &backup.info), wanted, entrance.network.clone());
+        let branch = Branch::new(server, (&self.key, &backup.info), wanted, host_address.network.clone());
         let info = branch.info.clone();
         registry
             .branches

@@ -116,9 +116,9 @@ impl Ports {
         });
     }
 
-    pub(crate) fn shortage(&mut self, entrance: &HostAddress, now: Instant) -> Option<Shortage> {
+    pub(crate) fn shortage(&mut self, host_address: &HostAddress, now: Instant) -> Option<Shortage> {
         if self.last_inner.is_none() {
-            self.supply(entrance.forwarded.iter().copied().map(Offer::forwarded), now);
+            self.supply(host_address.forwarded.iter().copied().map(Offer::forwarded), now);
         }
         self.watch(now);
         let ready = || self.stock.iter().filter(|port| port.is_ready(now));
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     /// The inner port 0 lets the kernel choose.
-    fn entrance(forwarded: &[u16]) -> HostAddress {
+    fn host_address(forwarded: &[u16]) -> HostAddress {
         HostAddress {
             address: Ipv4Addr::LOCALHOST,
             network: None,
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_forwarded_port_comes_again_only_after_all_others() {
         let (mut ports, now) = (Ports::default(), Instant::now());
-        assert_eq!(ports.shortage(&entrance(&[1, 2, 3]), now), None);
+        assert_eq!(ports.shortage(&host_address(&[1, 2, 3]), now), None);
         let _held = ports.take(now);
         assert_eq!([1, 2].map(|n| next(&mut ports, now + QUIET * n)), [2, 3].map(Some));
         ports.supply([Offer::forwarded((0, 4))], now);
@@ -189,13 +189,13 @@ mod tests {
 
     #[test]
     fn a_port_is_withheld_while_somebody_knocks_and_more_are_asked_for() {
-        let (mut ports, now, entrance) = (Ports::default(), Instant::now(), entrance(&[1]));
-        assert_eq!(ports.shortage(&entrance, now), None);
+        let (mut ports, now, host_address) = (Ports::default(), Instant::now(), host_address(&[1]));
+        assert_eq!(ports.shortage(&host_address, now), None);
         assert_eq!([(); 2].map(|()| next(&mut ports, now)), [Some(1), None]);
         for now in [now + QUIET, now + QUIET * 2] {
             knock(&ports.stock[0]);
             assert_eq!(next(&mut ports, now), None);
-            assert_eq!(ports.shortage(&entrance, now), Some(Shortage::Forwarded(1..33)));
+            assert_eq!(ports.shortage(&host_address, now), Some(Shortage::Forwarded(1..33)));
         }
         assert_eq!(next(&mut ports, now + QUIET * 3), Some(1));
     }
@@ -223,7 +223,10 @@ mod tests {
         };
         ports.supply([offer, offer], now);
         knock(&ports.stock[0]);
-        assert_eq!(ports.shortage(&entrance(&[]), now), Some(Shortage::Ports(READY - 1)));
+        assert_eq!(
+            ports.shortage(&host_address(&[]), now),
+            Some(Shortage::Ports(READY - 1))
+        );
         assert!(ports.take(now).is_some());
         ports.supply([offer], now);
         assert!(ports.take(now).is_none());

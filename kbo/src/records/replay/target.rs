@@ -8,7 +8,7 @@ use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::cancel::Cancel;
 use kbo_core::run::report::{Outcome, chain};
-use kbo_kafka::remote::{Producer, Remote, entrances_at};
+use kbo_kafka::remote::{Producer, Remote, endpoints_at};
 use tokio::runtime::Handle;
 
 use super::{blocking, of_kafka};
@@ -40,9 +40,9 @@ impl Target {
                 .unless_interrupted(node.kafka(KafkaQuestion::ClientEndpoints))
                 .await?
             {
-                Ok(KafkaAnswer::ClientEndpoints(entrances)) if entrances.cluster_id.is_some() => {
+                Ok(KafkaAnswer::ClientEndpoints(endpoints)) if endpoints.cluster_id.is_some() => {
                     let cancel = cluster.cancel().clone();
-                    match blocking(move || Self::enter(entrances, cancel)).await {
+                    match blocking(move || Self::enter(endpoints, cancel)).await {
                         Err(error) if error.outcome != Outcome::Interrupted => error.message,
                         ended => {
                             let home = Some((cluster.clone(), Handle::current()));
@@ -72,13 +72,13 @@ impl Target {
     pub async fn at(bootstrap: Vec<String>, properties: Option<PathBuf>, cancel: Cancel) -> Result<Self, Error> {
         Producer::check_built_in().map_err(of_kafka)?;
         blocking(move || {
-            let listeners = entrances_at(&bootstrap, properties.as_deref())
+            let listeners = endpoints_at(&bootstrap, properties.as_deref())
                 .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
-            let entrances = ClientEndpoints {
+            let endpoints = ClientEndpoints {
                 cluster_id: None,
                 listeners: listeners.into_iter().map(Ok).collect(),
             };
-            Self::enter(entrances, cancel).map_err(|error| {
+            Self::enter(endpoints, cancel).map_err(|error| {
                 error
                     .of("cannot connect to Kafka")
                     .hint("check the address, and the settings for TLS and SASL in the file of --command-config")
@@ -105,9 +105,9 @@ impl Target {
             .is_ok()
     }
 
-    fn enter(entrances: ClientEndpoints, cancel: Cancel) -> Result<Self, Error> {
+    fn enter(endpoints: ClientEndpoints, cancel: Cancel) -> Result<Self, Error> {
         let mut reasons = vec![];
-        for listener in entrances.listeners {
+        for listener in endpoints.listeners {
             if cancel.is_asked() {
                 return Err(Error::new(
                     Outcome::Interrupted,
@@ -118,7 +118,7 @@ impl Target {
                 .map_err(|error| error.message)
                 .and_then(|endpoint| Remote::enter(endpoint, cancel.clone()).map_err(|error| of_kafka(error).message));
             match entered {
-                Ok(remote) if entrances.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
+                Ok(remote) if endpoints.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
                     return Ok(Self {
                         remote,
                         cancel,

@@ -8,7 +8,7 @@ use crate::Error;
 const KAFKAS_PORT: u16 = 9092;
 
 impl Branching {
-    /// The network of its host, and a wish with its addresses. `machine` is that of the engine, unless it is this one.
+    /// The network of its host, and a request with its addresses. `machine` is that of the engine, unless it is this one.
     pub(super) fn addresses(&self, machine: Option<&str>) -> Result<(Network, BranchRequest), Error> {
         let is_name = |name: &str| {
             name.len() < 254

@@ -88,7 +88,7 @@ impl Branches {
 
     async fn of_clusters(choice: &Choice) -> Result<Self, Error> {
         match locate(choice).await {
-            Err(error) if error.message == config::nowhere().message => match enclosing_project().await {
+            Err(error) if error.is_caused_by::<config::NoConfiguration>() => match enclosing_project().await {
                 Some(project) if project.is_known => Ok(Self::of(
                     &Box::pin(locate(&Choice::Folder(project.folder))).await?.config,
                 )),

@@ -9,7 +9,7 @@ use kbo_archive::store::capture::CaptureFile;
 use kbo_core::ids::BackupId;
 use kbo_core::ports::store::StoreError;
 use kbo_core::text::{counted, human};
-use kbo_kafka::remote::{ClusterReader, entrances_at};
+use kbo_kafka::remote::{ClusterReader, endpoints_at};
 use kbo_sandbox::branch::Adaptations;
 use serde::Serialize;
 
@@ -197,11 +197,11 @@ impl Capture {
     }
 
     fn connect(&self) -> Result<ClusterReader, Error> {
-        let entrances = entrances_at(&self.bootstrap, self.command_config.as_deref())
+        let endpoints = endpoints_at(&self.bootstrap, self.command_config.as_deref())
             .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
         let (mut reasons, mut hint) = (vec![], None);
-        for entrance in entrances {
-            match ClusterReader::enter(entrance, self.cancel.clone()) {
+        for endpoint in endpoints {
+            match ClusterReader::enter(endpoint, self.cancel.clone()) {
                 Ok(cluster) => return Ok(cluster),
                 Err(_) if self.cancel.is_asked() => return Err(Error::new(Outcome::Interrupted, "interrupted")),
                 Err(error) => {
