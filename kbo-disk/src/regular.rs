@@ -107,7 +107,17 @@ pub fn read_to_string(path: &Path, longest: u64) -> io::Result<String> {
 /// # Errors
 /// As for [`open_given`]; `InvalidData` if the text is longer, or neither UTF-8 nor marked as UTF-16.
 pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
-    let bytes = bytes_of(open_given(path)?, longest)?;
+    decoded(&bytes_given(path, longest)?)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
+}
+
+/// The same as bytes.
+pub fn bytes_given(path: &Path, longest: u64) -> io::Result<Vec<u8>> {
+    bytes_of(open_given(path)?, longest)
+}
+
+/// The [`plain`] text in these bytes; `None` if they are neither UTF-8 nor marked as UTF-16.
+pub fn decoded(bytes: &[u8]) -> Option<String> {
     let wide = |units: &[[u8; 2]], order: fn([u8; 2]) -> u16| {
         char::decode_utf16(units.iter().copied().map(order))
             .map(Result::ok)
@@ -117,10 +127,9 @@ pub fn read_given(path: &Path, longest: u64) -> io::Result<String> {
     let text = match bytes.as_chunks::<2>() {
         ([[0xff, 0xfe], units @ ..], []) => wide(units, u16::from_le_bytes),
         ([[0xfe, 0xff], units @ ..], []) => wide(units, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
+        _ => str::from_utf8(bytes).ok().map(str::to_owned),
     };
     text.map(plain)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
 }
 
 /// A text without what editors on Windows add: a byte order mark, and the CR before each LF.

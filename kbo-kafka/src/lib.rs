@@ -7,8 +7,6 @@
 //! | [`client`] | connections, logins and requests |
 //! | [`remote`] | a whole cluster as the central machine sees it, for captures and replays |
 //!
-//! The feature `librdkafka` builds the producer that replays records.
-//!
 //! This crate is internal to kbo, and changes in any release. Programs use the crate `kbo`.
 
 #![expect(missing_docs, reason = "here `pub` only means that another crate of kbo uses it")]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use bucket::Bucket;
+pub use bucket::{Bucket, access_key};
 pub use directory::Directory;
 use kbo_core::config::repository::Repository as Settings;
 use kbo_core::manifest::Sha256;

@@ -29,7 +29,7 @@ mod store;
 mod upkeep;
 mod writing;
 
-pub use backend::{Backend, Bucket, Directory, Entry, Kind, RemoteChecksum};
+pub use backend::{Backend, Bucket, Directory, Entry, Kind, RemoteChecksum, access_key};
 pub use catalog::clusters::KnownCluster;
 pub use error::Error;
 pub use format::pack::{list as list_pack, parse as parse_pack};

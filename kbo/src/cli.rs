@@ -54,6 +54,12 @@ pub mod kubernetes {
     pub use crate::setup::kubernetes::{Rights, role};
 }
 
+pub mod seed {
+    pub use kbo_kafka::client::credentials::brokers_in;
+
+    pub use crate::sandboxes::seed::mangled;
+}
+
 pub mod replay {
     pub use crate::records::replay::Reached;
 }

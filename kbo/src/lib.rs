@@ -107,7 +107,7 @@
 //! | find a cluster without a kbo.toml | [`discovery::locate`] | [`discovery`] |
 //! | reach a node in your own way, or test without one | [`Kbo::transport`] | [`transport`], [`orchestrator`] |
 //!
-//! The cargo features `librdkafka` and `s3` are on by default. Without them replays, and repositories in a bucket, are refused.
+//! The cargo feature `s3` is on by default. Without it, repositories in a bucket and the login of Amazon MSK are refused.
 //!
 //! # The program `kbo`
 //!

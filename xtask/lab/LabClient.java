@@ -1691,6 +1691,7 @@ public final class LabClient {
             try (Reader file = Files.newBufferedReader(Path.of(text("properties")))) {
                 config.load(file);
             }
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", config.getProperty("sasl.oauthbearer.token.endpoint.url", ""));
         }
         config.put("bootstrap.servers", text("bootstrap"));
         config.put("client.id", "kbo-lab");

@@ -54,5 +54,10 @@ java:manual)
     -Djunit.jupiter.execution.parallel.{enabled=true,config.strategy=fixed,config.fixed.parallelism=20} ;;
 node:manual)
   npm install --no-audit kafkajs@2.2.4
-  node --test customers.test.mjs ;;
+  node --test customers.test.mjs
+  mkdir yarn && cd yarn
+  echo '{}' >package.json && touch yarn.lock
+  yarn=(npx --yes --package @yarnpkg/cli-dist@4 yarn)
+  "${yarn[@]}" add kbo@file:"$(echo ../kbo-*.tgz)"
+  "${yarn[@]}" kbo --version ;;
 esac

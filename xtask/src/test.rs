@@ -158,8 +158,8 @@ impl Args {
 }
 
 /// What building kbo needs besides Rust and a C compiler, because OpenSSL is built from source. `cpan` indicates a
-/// complete Perl. The configure script of librdkafka insists on a C++ compiler.
-pub(crate) const BUILD: &[(&str, &str)] = &[("make", "make"), ("cpan", "perl"), ("c++", "g++")];
+/// complete Perl.
+pub(crate) const BUILD: &[(&str, &str)] = &[("make", "make"), ("cpan", "perl")];
 
 /// Runs the selected suites.
 ///

@@ -12,15 +12,21 @@ pub(crate) struct CaptureArgs {
     /// The seed file to write
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Brokers of the cluster, with commas between them
-    #[arg(long, required = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = super::topics::address)]
+    /// Brokers of the cluster, with commas between them [default: those in --command-config, or else the cluster that other commands find]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::topics::address)]
     pub(crate) bootstrap: Vec<String>,
-    /// Client properties with TLS and SASL, as for Kafka's own tools
+    /// Client properties with the brokers, TLS and SASL, as Kafka's own tools or kcat take them
     #[arg(long, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
+    /// Shell command that prints a token for OAUTHBEARER
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) token_command: Option<String>,
     /// A topic, or a regular expression for whole names; repeat it for more [default: all]
     #[arg(long, value_name = "PATTERN")]
     pub(crate) topic: Vec<String>,
+    /// Leave out the topics with this name or pattern; repeat it for more
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) exclude: Vec<String>,
     /// Begin at this time, except in compacted topics: 2026-11-22T03:00:00Z, 2h, "1 day ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,

@@ -29,9 +29,9 @@ fn is_used(option: &str, name: &str) -> bool {
     let first = name.split(' ').next().unwrap_or_default();
     let is_among = |commands: &str| commands.split(", ").any(|command| command == first || command == name);
     match option {
-        "config" => !is_among("capture, init, import-config, completions"),
-        "compose" | "container" => !is_among("capture, ssh-setup, role, import-config, completions"),
-        "namespace" | "context" => !is_among("capture, ssh-setup, import-config, completions"),
+        "config" => !is_among("init, import-config, completions"),
+        "compose" | "container" => !is_among("ssh-setup, role, import-config, completions"),
+        "namespace" | "context" => !is_among("ssh-setup, import-config, completions"),
         "with_data" => is_among("backup, restore, reset, check, init, menu"),
         "trust_restart" => {
             is_among("backup, restore, reset, check, previous restore, recover, menu")

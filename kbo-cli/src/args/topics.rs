@@ -113,21 +113,30 @@ pub(crate) struct ReplayArgs {
     /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
-    /// Topic in the backup
-    #[arg(long)]
-    pub(crate) topic: String,
+    /// Topic in the backup; repeat it for more
+    #[arg(long, required_unless_present = "all_topics")]
+    pub(crate) topic: Vec<String>,
+    /// Write all topics of the backup, except Kafka's own, a vendor's and the configurations of Connect
+    #[arg(long, conflicts_with_all = ["topic", "to", "partition"])]
+    pub(crate) all_topics: bool,
+    /// With --all-topics: leave out the topics with this name or pattern; repeat it for more
+    #[arg(long, value_name = "PATTERN", conflicts_with = "topic")]
+    pub(crate) exclude: Vec<String>,
     /// Topic to write to; it is created if it does not exist [default: the same name]
     #[arg(long, value_name = "TOPIC")]
     pub(crate) to: Option<String>,
     /// Write to the cluster of another kbo.toml
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "command_config"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "command_config", "token_command"])]
     pub(crate) cluster: Option<PathBuf>,
     /// Write to the cluster with these brokers
-    #[arg(long, value_name = "HOST:PORT", num_args = 1.., value_delimiter = ',', value_parser = address)]
+    #[arg(long, value_name = "HOST:PORT", num_args = 1.., value_parser = address)]
     pub(crate) bootstrap: Vec<String>,
-    /// Client properties with TLS and SASL for --bootstrap, as for Kafka's own tools
-    #[arg(long, value_name = "FILE", requires = "bootstrap")]
+    /// Client properties with the brokers, TLS and SASL, as Kafka's own tools or kcat take them
+    #[arg(long, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
+    /// Shell command that prints a token for OAUTHBEARER
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) token_command: Option<String>,
     /// Write only records from this time on: 2026-11-22T03:00:00Z, "2026-11-22 04:00 +01:00", 1h, "2 days ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,
@@ -160,13 +169,18 @@ pub(crate) struct ReplayArgs {
     pub(crate) maps: Option<PathBuf>,
 }
 
-pub(super) fn address(text: &str) -> Result<String, Invalid> {
-    match text.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
-            Ok(text.to_owned())
-        }
-        _ => Err("write a host and a port, such as kafka-1:9092".into()),
+impl ReplayArgs {
+    /// Whether its target is named as for any client.
+    pub(crate) fn names_brokers(&self) -> bool {
+        !self.bootstrap.is_empty() || self.command_config.is_some() || self.token_command.is_some()
     }
+}
+
+pub(super) fn address(text: &str) -> Result<String, Invalid> {
+    let addresses = kbo::cli::seed::brokers_in(text, None).filter(|addresses| !addresses.is_empty());
+    Ok(addresses
+        .ok_or("write a host and a port, such as kafka-1:9092")?
+        .join(","))
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, String), Invalid> {

@@ -7,6 +7,8 @@ use super::drill::watcher;
 use super::{Ended, Error, Needs, Outcome};
 use crate::answer::Answer;
 use crate::args::{CaptureArgs, Global, Time};
+use crate::progress::Progress;
+use crate::{open, output};
 
 pub(super) async fn run(args: &CaptureArgs, global: &Global) -> Ended {
     if args.file.as_os_str() == "-" {
@@ -16,11 +18,32 @@ pub(super) async fn run(args: &CaptureArgs, global: &Global) -> Ended {
     (capture.command_config, capture.topics) = (args.command_config.clone(), args.topic.clone());
     (capture.since, capture.last) = (Time::range(args.since, None).0, args.last);
     (capture.rate, capture.force, capture.connect_configs) = (args.rate, args.force, args.connect_configs);
+    (capture.token_command, capture.excluded) = (args.token_command.clone(), args.exclude.clone());
     let progress = super::attend(global, Needs::StoreLong, None, &capture.cancel)?;
+    if !capture.names_brokers()? {
+        capture = Box::pin(found(capture, global, &progress)).await?;
+    }
     let captured = capture.run(&args.file, watcher(&progress, "capture")).await?;
     let verdict = format!("{}; it holds real records, aborted ones too", verdict(&captured));
     let answer = Answer::new(Outcome::Done, &captured).lifted().about(Some(&captured.id));
     Ok(answer.verdict(verdict).warnings(captured.warnings))
+}
+
+/// Points a capture at the cluster that the other commands would take, or at a broker in its place that only a client can read.
+async fn found(mut capture: Capture, global: &Global, progress: &Progress) -> Result<Capture, Error> {
+    let choice = global.choice();
+    let located = match kbo::discovery::locate(&choice).await {
+        Ok(located) if located.absent.is_none() => located,
+        _ if capture.find_other_broker(&choice).await => return Ok(capture),
+        Ok(located) => located,
+        Err(error) => return Err(error.hint("name the cluster with --bootstrap HOST:PORT")),
+    };
+    output::warnings(located.warning.as_slice());
+    let config = located.absent.map_or(Ok(located.config), Err)?;
+    let cluster = open::kbo(config, global, progress, capture.cancel.clone())
+        .open()
+        .await?;
+    capture.of_cluster(&cluster).await
 }
 
 pub(super) fn verdict(captured: &Captured) -> String {

@@ -300,7 +300,7 @@ async fn vet(cli: &Cli, needs: Needs, located: &Located) -> Option<Error> {
     }
     let needs_containers = match &cli.command {
         Command::Recover => false,
-        Command::Replay(args) => args.cluster.is_none() && args.bootstrap.is_empty(),
+        Command::Replay(args) => args.cluster.is_none() && !args.names_brokers(),
         _ => matches!(needs, Needs::Look | Needs::Change | Needs::ChangeVolumes),
     };
     match (&located.absent, &cli.command) {

@@ -90,9 +90,11 @@ pub(super) async fn refuse_restore_of_file(cli: &Cli) -> Result<(), Error> {
     if let Command::Import(args) = &cli.command
         && args.file.as_os_str() != "-"
         && args.file.is_file()
-        && let Ok(seed) = Seed::open(&args.file).await
     {
-        return refuse_capture(&seed);
+        return match Seed::open(&args.file).await {
+            Ok(seed) => refuse_capture(&seed),
+            Err(_) => kbo::cli::seed::mangled(&args.file).map_or(Ok(()), Err),
+        };
     }
     let Command::Restore(RestoreArgs { backup: Some(text), .. }) = &cli.command else {
         return Ok(());
@@ -115,7 +117,7 @@ fn refuse_capture(seed: &Seed) -> Result<(), Error> {
     }
     let text = format!("{seed} is a capture, which has no node's files to restore");
     Err(Error::new(Outcome::Usage, text).hint(format!(
-        "`kbo replay {} --topic NAME` writes its records into the cluster",
+        "`kbo replay {} --all-topics` writes its records into the cluster",
         kbo::cli::text::quoted(&seed.to_string())
     )))
 }

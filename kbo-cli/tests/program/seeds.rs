@@ -173,9 +173,9 @@ fn a_clients_file_is_followed_or_refused_and_gets_nothing_of_a_node() {
     let line = "capture --bootstrap 127.0.0.1:1 --command-config client.properties seed.tar";
     write(
         "client.properties",
-        "security.protocol=SSL\nssl.key.location=a.key\nssl.protocol=TLSv1.3\n",
+        "security.protocol=SSL\nssl.engine.factory.class=a.B\nssl.protocol=TLSv1.3\n",
     );
-    says(&scene, line, 2, "sets ssl.key.location, which");
+    says(&scene, line, 2, "sets ssl.engine.factory.class, which");
 
     write(
         "client.properties",
@@ -224,4 +224,64 @@ fn a_capture_of_0_5_does_not_know_its_replication_factor() {
             expected
         );
     }
+}
+
+#[test]
+fn a_seed_that_was_changed_on_its_way_is_named_and_its_hint_mends_it() {
+    for (change, name, mended) in [
+        (
+            "gzip -c seed.tar >got.tar",
+            "compressed with gzip",
+            Some("unpacked.tar"),
+        ),
+        ("tar -cf got.tar seed.tar", "a tar of other files", Some("unpacked.tar")),
+        (
+            "mkdir a && tar -xf seed.tar -C a && tar -cf got.tar -C a $(cd a && ls */*.zst */SHA256SUMS && ls */*.json)",
+            "packed again",
+            Some("repacked.tar"),
+        ),
+        (r"sed 's/$/\r/' seed.tar >got.tar", "CRLF", None),
+        (
+            "echo '<!DOCTYPE html><title>Sign in</title>' >got.tar",
+            "a web page",
+            None,
+        ),
+        (
+            "echo 'version https://git-lfs.github.com/spec/v1' >got.tar",
+            "git lfs pull",
+            None,
+        ),
+    ] {
+        let scene = with_capture();
+        let sh = |script: &str| {
+            let status = Command::new("sh")
+                .args(["-ec", script])
+                .env("LC_ALL", "C")
+                .current_dir(&scene.temp)
+                .status();
+            assert!(status.unwrap().success(), "{script}");
+        };
+        sh(change);
+        says(&scene, "topics got.tar", 5, name);
+        if let Some(file) = mended {
+            let said = String::from_utf8(kbo(&scene, "topics got.tar").output().unwrap().stderr).unwrap();
+            sh(said.trim().rsplit_once(": ").unwrap().1);
+            says(&scene, &format!("verify {file}"), 0, "is intact");
+        }
+    }
+}
+
+#[test]
+fn an_engine_that_is_named_is_not_passed_over() {
+    let scene = with_capture();
+    says(&scene, "branch seed.tar", 3, "there is no such socket");
+    let said = kbo(&scene, "branch seed.tar")
+        .env("KBO_DOCKER_HOST", "ssh://builder.invalid")
+        .output()
+        .unwrap();
+    assert_eq!(said.status.code(), Some(3), "{said:?}");
+    assert!(
+        String::from_utf8_lossy(&said.stderr).contains("ssh://builder.invalid"),
+        "{said:?}"
+    );
 }

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::ConfigError;
-use super::raw::Raw;
+use super::raw::{Raw, RawKafka};
 use super::sasl::{Mechanism, UnknownMechanism};
 use super::validate::{expand, missing, value};
+use crate::ports::login::extensions;
 
 /// How to connect to listeners that require TLS or a login.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -22,6 +23,10 @@ pub struct Kafka {
     pub verify_hostname: bool,
     /// `kafka.sasl_*`
     pub login: Option<Login>,
+    /// Set for OAUTHBEARER.
+    pub tokens: Option<Tokens>,
+    /// `kafka.sasl_extensions`
+    pub extensions: Vec<(String, String)>,
     /// `kafka.client_properties`: an absolute path in the container, or a name in the node's configuration directory.
     pub client_properties: Option<String>,
 }
@@ -35,6 +40,15 @@ pub struct Login {
     pub username: String,
     /// `kafka.sasl_password_file`: file with the password.
     pub password_file: PathBuf,
+}
+
+/// Where the tokens for OAUTHBEARER come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Tokens {
+    /// `kafka.sasl_token_url`, with `kafka.sasl_scope`. [`Kafka::login`] has the client credentials.
+    Endpoint(String, Option<String>),
+    /// `kafka.sasl_token_command`
+    Command(String),
 }
 
 pub(super) fn kafka(raw: &Raw, home: Option<&Path>) -> Result<Kafka, ConfigError> {
@@ -54,9 +68,55 @@ pub(super) fn kafka(raw: &Raw, home: Option<&Path>) -> Result<Kafka, ConfigError
         key: path(&kafka.key),
         key_password_file: path(&kafka.key_password_file),
         verify_hostname: kafka.verify_hostname.unwrap_or(true),
+        tokens: tokens(kafka)?,
         login: login(raw, home)?,
+        extensions: extensions(kafka.sasl_extensions.as_deref().unwrap_or_default()).ok_or_else(|| {
+            value(
+                "kafka.sasl_extensions",
+                "its value",
+                "an extension has no value",
+                "\"NAME=VALUE,NAME=VALUE\"",
+            )
+        })?,
         client_properties: client_properties(kafka.client_properties.as_deref())?,
     })
+}
+
+fn tokens(kafka: &RawKafka) -> Result<Option<Tokens>, ConfigError> {
+    let is_oauth = kafka
+        .sasl_mechanism
+        .as_deref()
+        .map(|name| name.parse() == Ok(Mechanism::OAuthBearer));
+    let has_user = kafka.sasl_username.is_some();
+    let tokens = match (&kafka.sasl_token_url, &kafka.sasl_token_command) {
+        (Some(url), None) if has_user => Tokens::Endpoint(url.clone(), kafka.sasl_scope.clone()),
+        (Some(_), None) => {
+            return Err(missing(
+                "kafka.sasl_username",
+                "the client's id there, and its secret in sasl_password_file",
+            ));
+        }
+        (None, Some(command)) if !has_user => Tokens::Command(command.clone()),
+        (_, Some(_)) => {
+            let why = "it replaces sasl_username and sasl_token_url";
+            return Err(value(
+                "kafka.sasl_token_command",
+                "its value",
+                why,
+                "either the command or those",
+            ));
+        }
+        (None, None) if is_oauth == Some(true) || kafka.sasl_scope.is_some() || kafka.sasl_extensions.is_some() => {
+            return Err(missing("kafka.sasl_token_url", "sasl_token_url or sasl_token_command"));
+        }
+        (None, None) => return Ok(None),
+    };
+    match &kafka.sasl_mechanism {
+        Some(name) if is_oauth == Some(false) => {
+            Err(value("kafka.sasl_mechanism", name, "it takes no tokens", "OAUTHBEARER"))
+        }
+        _ => Ok(Some(tokens)),
+    }
 }
 
 fn login(raw: &Raw, home: Option<&Path>) -> Result<Option<Login>, ConfigError> {
@@ -69,7 +129,7 @@ fn login(raw: &Raw, home: Option<&Path>) -> Result<Option<Login>, ConfigError> {
                 "kafka.sasl_mechanism",
                 name,
                 why,
-                "PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
+                "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
             )
         })?),
     };
@@ -92,7 +152,9 @@ fn login(raw: &Raw, home: Option<&Path>) -> Result<Option<Login>, ConfigError> {
         }
         (Some(_), None) => Err(missing("kafka.sasl_password_file", both)),
         (None, Some(_)) => Err(missing("kafka.sasl_username", both)),
-        (None, None) if mechanism.is_some() => Err(missing("kafka.sasl_username", both)),
+        (None, None) if mechanism.is_some() && kafka.sasl_token_command.is_none() => {
+            Err(missing("kafka.sasl_username", both))
+        }
         (None, None) => Ok(None),
     }
 }

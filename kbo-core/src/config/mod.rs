@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use discovered::Discovered;
-pub use kafka::{Kafka, Login};
+pub use kafka::{Kafka, Login, Tokens};
 pub use kubernetes::{Namespace, PodAccess, RawKubernetes};
 pub use sasl::{Mechanism, UnknownMechanism};
 pub use ssh::{InvalidJump, OpenSsh, Ssh, SshClient, WantedSsh};

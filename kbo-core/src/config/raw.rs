@@ -233,12 +233,20 @@ pub struct RawKafka {
     pub key_password_file: Option<PathBuf>,
     /// Whether the certificate of a listener must match its host name. Default true.
     pub verify_hostname: Option<bool>,
-    /// SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Default: the strongest with which the login succeeds.
+    /// SASL mechanism: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER. Default: the strongest with which the login succeeds.
     pub sasl_mechanism: Option<String>,
     /// User for listeners with SASL.
     pub sasl_username: Option<String>,
     /// File whose first line is the user's password.
     pub sasl_password_file: Option<PathBuf>,
+    /// Token endpoint of an OIDC server, which the nodes ask with the user and the password as client credentials.
+    pub sasl_token_url: Option<String>,
+    /// Scope to ask that endpoint for.
+    pub sasl_scope: Option<String>,
+    /// Command on this machine that prints a token, in place of a user and a password.
+    pub sasl_token_command: Option<String>,
+    /// Extensions to send with a token, as `NAME=VALUE` with commas between them.
+    pub sasl_extensions: Option<String>,
     /// Client properties on each node for settings that are missing here. An absolute path in the container, or a name
     /// in the node's configuration directory. Default: the first of client.properties, admin.properties,
     /// command.properties, client-sasl.properties, client-ssl.properties there that has security.protocol.

@@ -17,11 +17,14 @@ pub enum Mechanism {
     /// Like SCRAM-SHA-256, with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    /// Sends a token (RFC 7628).
+    #[serde(rename = "OAUTHBEARER")]
+    OAuthBearer,
 }
 
 impl Mechanism {
-    /// All supported mechanisms, strongest first.
-    pub const ALL: [Self; 3] = [Self::ScramSha512, Self::ScramSha256, Self::Plain];
+    /// The mechanisms that take a password, strongest first.
+    pub const WITH_PASSWORD: [Self; 3] = [Self::ScramSha512, Self::ScramSha256, Self::Plain];
 
     /// Name of the mechanism in SASL.
     pub fn name(self) -> &'static str {
@@ -29,7 +32,13 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::ScramSha256 => "SCRAM-SHA-256",
             Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
         }
+    }
+
+    /// Whether whoever reads the exchange could log in too.
+    pub fn exposes_secret(self) -> bool {
+        matches!(self, Self::Plain | Self::OAuthBearer)
     }
 }
 
@@ -47,8 +56,9 @@ impl FromStr for Mechanism {
     type Err = UnknownMechanism;
 
     fn from_str(text: &str) -> Result<Self, UnknownMechanism> {
-        let known = Self::ALL
+        let known = Self::WITH_PASSWORD
             .into_iter()
+            .chain([Self::OAuthBearer])
             .find(|known| known.name().eq_ignore_ascii_case(text));
         known.ok_or(UnknownMechanism)
     }

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::config::sasl::Mechanism;
+use super::login::Sasl;
 use crate::ports::node::NodeError;
 use crate::secret::Secret;
 
@@ -14,6 +14,8 @@ use crate::secret::Secret;
 pub struct ClientEndpoints {
     /// The id in the broker's log dirs. From another machine, an address such as `localhost:9092` may lead to another cluster.
     pub cluster_id: Option<String>,
+    /// `host:port` of each listener, also of those for which the node has no credentials.
+    pub addresses: Vec<String>,
     /// Each listener, the best first, or why it cannot be used.
     pub listeners: Vec<Result<ClientEndpoint, NodeError>>,
 }
@@ -47,6 +49,8 @@ pub struct Trust {
     pub authorities: Option<String>,
     /// Whether a broker's certificate must contain its host name.
     pub verify_hostname: bool,
+    /// Whether any certificate is accepted, as a client's file can ask.
+    pub trusts_all: bool,
     /// The client's own certificate.
     pub identity: Option<KeyPair>,
 }
@@ -61,44 +65,6 @@ pub struct KeyPair {
     pub key: Secret,
 }
 
-/// Credentials for listeners with SASL.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sasl {
-    /// Mechanisms that these credentials are valid for, the best first.
-    pub mechanisms: Vec<Mechanism>,
-    /// The name with which to log in.
-    pub username: String,
-    /// Password of the user.
-    #[serde(serialize_with = "exposed")]
-    pub password: Secret,
-    /// Whether PLAIN may be used without TLS, which exposes the password on the network.
-    pub plain_in_clear: bool,
-}
-
-impl Sasl {
-    /// Creates credentials for `mechanism`; `None` for any mechanism that the listener offers. If PLAIN is requested
-    /// explicitly, it is also used without TLS.
-    pub fn new(mechanism: Option<Mechanism>, username: String, password: Secret) -> Self {
-        let mechanisms = match mechanism {
-            Some(one) => vec![one],
-            None => vec![Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain],
-        };
-        Self {
-            plain_in_clear: mechanism == Some(Mechanism::Plain),
-            mechanisms,
-            username,
-            password,
-        }
-    }
-
-    /// The mechanisms that may be used on a listener.
-    pub fn suitable(&self, is_encrypted: bool) -> Vec<Mechanism> {
-        let plain = is_encrypted || self.plain_in_clear;
-        let suits = |mechanism: &&Mechanism| **mechanism != Mechanism::Plain || plain;
-        self.mechanisms.iter().filter(suits).copied().collect()
-    }
-}
-
-fn exposed<S: Serializer>(secret: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn exposed<S: Serializer>(secret: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(secret.expose())
 }

@@ -15,6 +15,7 @@ pub mod journal;
 pub mod kafka;
 pub mod lease;
 pub mod listener;
+pub mod login;
 pub mod monitor;
 pub mod node;
 pub mod operations;

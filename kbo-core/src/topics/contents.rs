@@ -50,6 +50,24 @@ pub struct Held {
     pub replica: Replica,
 }
 
+/// How the names of the topics begin that vendors keep for themselves: audit logs, metrics, licences and canaries.
+const OF_VENDORS: [&str; 9] = [
+    "__amazon_msk",
+    "__consumer_timestamps",
+    "__redpanda",
+    "__strimzi",
+    "_confluent",
+    "_internal_connectors",
+    "_redpanda",
+    "confluent-audit-log-events",
+    "strimzi.cruisecontrol.",
+];
+
+/// Whether a topic has such a name. The queries and commands of ksqlDB are the users' data.
+pub fn is_of_a_vendor(topic: &str) -> bool {
+    OF_VENDORS.iter().any(|start| topic.starts_with(start)) && !topic.starts_with("_confluent-ksql-")
+}
+
 /// Whether a topic is Kafka's own, such as `__consumer_offsets`. Others may begin with two underscores too, as Debezium's do.
 pub fn is_internal(topic: &str) -> bool {
     let own = [

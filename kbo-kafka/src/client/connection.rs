@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use kbo_core::config::Mechanism;
-use kbo_core::ports::endpoints::Sasl;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::login::Sasl;
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use zeroize::Zeroize;
@@ -175,15 +175,23 @@ impl Attempt<'_> {
 }
 
 pub(crate) fn common<R: ApiRequest>(apis: &ApiVersions) -> Result<i16, ClientError> {
-    apis.common::<R>().ok_or_else(|| {
-        ClientError::Failed(
-            NodeError::new(
-                NodeErrorKind::State,
-                format!("it has no version of {:?} in common with kbo", R::API),
-            )
-            .hint("check that this is the configured listener, and that Kafka is version 3.3 or newer"),
-        )
-    })
+    apis.common::<R>().ok_or_else(|| too_old::<R>(apis, R::VERSIONS.min))
+}
+
+/// The error if a broker has no version of a request from `oldest` on that kbo has.
+pub(crate) fn too_old<R: ApiRequest>(apis: &ApiVersions, oldest: i16) -> ClientError {
+    let theirs = apis.apis.iter().find(|(key, ..)| *key == R::API as i16);
+    let theirs = theirs.map_or("none".to_owned(), |(_, min, max)| format!("{min} to {max}"));
+    let text = format!(
+        "it has no version of {:?} in common with kbo: it has {theirs}, and kbo {oldest} to {}",
+        R::API,
+        R::VERSIONS.max
+    );
+    let hint = "check that this is the right listener; a backup needs Kafka 3.3 or newer, and a capture the protocol of Kafka 1.0";
+    NodeError::new(NodeErrorKind::State, text)
+        .caused_by(Cause::UnsupportedRequest)
+        .hint(hint)
+        .into()
 }
 
 /// An error code in a response.
@@ -272,11 +280,22 @@ impl Connection {
         self.exchange(MAX_FRAME, frame, true)
     }
 
+    /// Sends a request in version 0 that the library only has from version 1 on, where a flag is added at its end.
+    pub(crate) fn call_without_flag<R: ApiRequest>(&mut self, request: &R) -> Result<Vec<u8>, ClientError> {
+        let frame = self.frame((R::API as i16, 0), 1, |message| {
+            let encoded = request.encode(message, 1).map_err(|e| e.to_string());
+            encoded.map(|()| message.truncate(message.len() - 1))
+        })?;
+        self.exchange(MAX_FRAME, frame, false)
+    }
+
     fn exchange(&mut self, most: u32, mut frame: BytesMut, is_flexible: bool) -> Result<Vec<u8>, ClientError> {
         let when = "after the request";
         let sent = self.stream.write_all(&frame).and_then(|()| self.stream.flush());
-        // The request may contain a password.
-        frame.as_mut().zeroize();
+        // It contains a password or a token.
+        if frame[4..6] == (ApiKey::SaslAuthenticate as i16).to_be_bytes() {
+            frame.as_mut().zeroize();
+        }
         sent.map_err(|e| ClientError::of_io(&e, when))?;
 
         let mut length = [0; 4];

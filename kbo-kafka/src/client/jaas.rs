@@ -9,7 +9,7 @@ use std::str::Chars;
 use kbo_core::secret::Secret;
 
 /// The first login module.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Jaas {
     /// Class name of the module.
     pub(super) module: String,

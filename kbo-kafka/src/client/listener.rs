@@ -291,7 +291,7 @@ fn unspeakable(listeners: &[(String, String)]) -> NodeError {
 
 #[cfg(test)]
 mod tests {
-    use kbo_core::ports::endpoints::Sasl;
+    use kbo_core::ports::login::Sasl;
     use kbo_core::secret::Secret;
 
     use super::*;
@@ -355,11 +355,11 @@ mod tests {
             ..KafkaAccess::default()
         });
         for (setting, name) in [
-            ("sasl.enabled.mechanisms=OAUTHBEARER", "only OAUTHBEARER"),
+            ("sasl.enabled.mechanisms=OAUTHBEARER", "requires a token"),
             ("sasl.kerberos.service.name=kafka", "only GSSAPI"),
         ] {
             let error = chosen(&format!("{text}{setting}"), Credentials::default(), Side::Broker).unwrap_err();
-            assert!(error.message.contains(name) && !error.hint.unwrap().contains("password"));
+            assert!(error.message.contains(name) && !error.hint.unwrap().contains("sasl_password_file"));
             let both = format!("{text}{setting}\nlistener.name.b.sasl.enabled.mechanisms=GSSAPI, PLAIN");
             assert_eq!(chosen(&both, credentials.clone(), Side::Broker).unwrap().listener, "B");
         }

@@ -43,31 +43,35 @@ requests! {
     MetadataRequest: Metadata, 1, 13;
     // Version 1 is followed by SaslAuthenticate requests. With version 0, tokens are sent without a header.
     SaslHandshakeRequest: SaslHandshake, 1, 1;
-    // Every Kafka supports version 1, and version 2 adds nothing that is needed.
-    SaslAuthenticateRequest: SaslAuthenticate, 1, 1;
+    // It is sent before the versions are known. Later ones add nothing that is needed.
+    SaslAuthenticateRequest: SaslAuthenticate, 0, 0;
 
-    // The requests of `admin`, in versions that Kafka 2.8 to 4.1 support. Share groups came with 4.1.
+    // What captures and replays send, from the versions of Kafka 1.0 on.
+    CreateTopicsRequest: CreateTopics, 2, 5;
+    DescribeConfigsRequest: DescribeConfigs, 0, 4;
+    // From version 11 on, followers answer too.
+    FetchRequest: Fetch, 5, 11;
+    FindCoordinatorRequest: FindCoordinator, 1, 3;
+    IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
+    InitProducerIdRequest: InitProducerId, 0, 2;
+    // Version 4 has the state of a group, and version 5 its type.
+    ListGroupsRequest: ListGroups, 1, 5;
+    ListOffsetsRequest: ListOffsets, 2, 6;
+    OffsetCommitRequest: OffsetCommit, 3, 8;
+    OffsetFetchRequest: OffsetFetch, 3, 7;
+    // Version 7 takes zstd.
+    ProduceRequest: Produce, 3, 8;
+
+    // What only a node's own Kafka gets. Share groups came with 4.1.
     AllocateProducerIdsRequest: AllocateProducerIds, 0, 0;
     AlterConfigsRequest: AlterConfigs, 2, 2;
     AlterShareGroupOffsetsRequest: AlterShareGroupOffsets, 0, 0;
-    CreateTopicsRequest: CreateTopics, 5, 5;
     DeleteGroupsRequest: DeleteGroups, 2, 2;
     DeleteTopicsRequest: DeleteTopics, 6, 6;
-    DescribeConfigsRequest: DescribeConfigs, 4, 4;
     DescribeGroupsRequest: DescribeGroups, 5, 5;
     DescribeShareGroupOffsetsRequest: DescribeShareGroupOffsets, 0, 0;
-    // From version 11 on, followers answer too.
-    FetchRequest: Fetch, 11, 11;
-    FindCoordinatorRequest: FindCoordinator, 3, 3;
-    IncrementalAlterConfigsRequest: IncrementalAlterConfigs, 0, 0;
-    InitProducerIdRequest: InitProducerId, 2, 2;
     JoinGroupRequest: JoinGroup, 6, 6;
     LeaveGroupRequest: LeaveGroup, 4, 4;
-    // Version 5 has the type of a group.
-    ListGroupsRequest: ListGroups, 4, 5;
-    ListOffsetsRequest: ListOffsets, 6, 6;
-    OffsetCommitRequest: OffsetCommit, 8, 8;
-    OffsetFetchRequest: OffsetFetch, 6, 7;
 }
 
 /// Topic of the metadata log.
@@ -195,7 +199,7 @@ impl SaslOffer {
     }
 }
 
-/// A SaslAuthenticate response of version 1.
+/// A SaslAuthenticate response of version 0.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SaslAuthenticated {
     pub(crate) error: i16,
@@ -209,8 +213,6 @@ impl SaslAuthenticated {
         let error = reader.i16()?;
         let message = reader.string()?.map(str::to_owned);
         let bytes = reader.bytes()?.to_vec();
-        // Lifetime of the session, which is longer than kbo needs.
-        reader.i64()?;
         reader.end()?;
         Ok(Self { error, message, bytes })
     }

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ids::ClusterId;
 use kbo_core::ports::endpoints::ClientEndpoint;
+use kbo_core::ports::login::Proof;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
 use parking_lot::Mutex;
 
 use super::admin::{Broker, serve};
 use super::connection::{Attempt, ClientError};
+use super::sasl::token;
 use super::tls::Tls;
 
 /// Time limits for connecting, and for all requests on a connection.
@@ -30,7 +32,7 @@ pub struct Client {
     acls: &'static str,
     limit: Duration,
     /// Connections that are not in use, with the time at which they were made.
-    idle: Mutex<BTreeMap<String, (Instant, Broker)>>,
+    idle: Mutex<BTreeMap<String, Vec<(Instant, Broker)>>>,
 }
 
 impl Client {
@@ -73,11 +75,6 @@ impl Client {
             sasl.mechanisms = mechanism.into_iter().collect();
         }
         Ok(client)
-    }
-
-    /// Where it has entered. The only SASL mechanism is the one that worked.
-    pub(crate) fn endpoint(&self) -> &ClientEndpoint {
-        &self.endpoint
     }
 
     pub(crate) fn cluster_id(&self) -> &str {
@@ -131,7 +128,7 @@ impl Client {
         Err(last)
     }
 
-    /// Fails if another cluster answers at any address of any broker. librdkafka makes its own connections, and would not notice.
+    /// Fails if any broker refuses the login, or if another cluster answers at any of its addresses.
     pub(crate) fn prove_brokers(&self) -> Result<(), ClientError> {
         for broker in &self.brokers {
             for address in broker.to_socket_addrs().into_iter().flatten() {
@@ -145,8 +142,11 @@ impl Client {
 
     /// A connection has one deadline for all its requests, so it is used again only while most of its time is left.
     fn connection(&self, address: &str) -> Result<(Instant, Broker), ClientError> {
-        let idle = self.idle.lock().remove(address);
-        match idle.filter(|(since, broker)| since.elapsed() < self.limit / 4 && broker.is_open()) {
+        let idle = self.idle.lock().get_mut(address).and_then(|idle| {
+            idle.retain(|(since, broker)| since.elapsed() < self.limit / 4 && broker.is_open());
+            idle.pop()
+        });
+        match idle {
             Some(idle) => Ok(idle),
             None => Ok((Instant::now(), self.reach(address, |attempt| self.connect(attempt))?)),
         }
@@ -160,12 +160,20 @@ impl Client {
         question: impl FnOnce(&mut Broker) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let answer = question(&mut broker)?;
-        self.idle.lock().insert(address.to_owned(), (since, broker));
+        self.idle
+            .lock()
+            .entry(address.to_owned())
+            .or_default()
+            .push((since, broker));
         Ok(answer)
     }
 
     /// Tries the addresses of a name in their order.
     fn reach<T>(&self, broker: &str, talk: impl Fn(&Attempt<'_>) -> Result<T, ClientError>) -> Result<T, ClientError> {
+        // A command may ask a person, and that must not use up the time of the connection.
+        if let Some(Proof::Token(source, _)) = self.endpoint.sasl.as_ref().map(|sasl| &sasl.proof) {
+            token::current(source)?;
+        }
         let mut last = ClientError::Unreached("the name does not resolve".to_owned());
         for address in broker.to_socket_addrs().into_iter().flatten() {
             match talk(&self.attempt(broker, address)) {

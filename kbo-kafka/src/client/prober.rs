@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kbo_core::ids::ClusterId;
-use kbo_core::ports::endpoints::Sasl;
 use kbo_core::ports::listener::{ListenerFacts, Shown};
+use kbo_core::ports::login::Sasl;
 use kbo_core::ports::node::{Delay, KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{Recipient, ServingAnswer, ServingRequest};
 use kbo_core::ports::topics::{Admin, TopicsAnswer};
@@ -238,6 +238,7 @@ impl Prober {
         let work = move || {
             let target = listener::choose(&config, &addresses, &credentials, side)?;
             let login = credentials.login(&config, &target.listener, target.protocol)?;
+            login.sasl.iter().for_each(super::sasl::token::ask_ahead);
             let tls = match &login.tls {
                 Some(access) => Some(Arc::new(Tls::new(access)?)),
                 None => None,

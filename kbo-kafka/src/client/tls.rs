@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::path::Path;
 
-use kbo_core::ports::endpoints::{Sasl, Trust};
+use kbo_core::ports::endpoints::Trust;
+use kbo_core::ports::login::Sasl;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use openssl::error::ErrorStack;
@@ -63,6 +64,7 @@ impl Default for KafkaAccess {
 pub(crate) struct Tls {
     context: SslContext,
     verify_hostname: bool,
+    trusts_all: bool,
 }
 
 impl Tls {
@@ -124,16 +126,21 @@ impl Tls {
         Ok(Self {
             context: builder.build(),
             verify_hostname: access.verify_hostname,
+            trusts_all: false,
         })
     }
 
     pub(crate) fn trusting(trust: &Trust) -> Result<Self, NodeError> {
-        Self::new(&KafkaAccess {
+        let tls = Self::new(&KafkaAccess {
             ca_pem: trust.authorities.clone(),
             cert_pem: trust.identity.as_ref().map(|own| own.chain.clone()),
             key_pem: trust.identity.as_ref().map(|own| own.key.clone()),
             verify_hostname: trust.verify_hostname,
             ..KafkaAccess::default()
+        })?;
+        Ok(Self {
+            trusts_all: trust.trusts_all,
+            ..tls
         })
     }
 
@@ -145,7 +152,9 @@ impl Tls {
             // SNI only supports names, not addresses.
             ssl.set_hostname(server_name)?;
         }
-        if self.verify_hostname {
+        if self.trusts_all {
+            ssl.set_verify(SslVerifyMode::NONE);
+        } else if self.verify_hostname {
             let expected = ssl.param_mut();
             expected.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS);
             match address {
@@ -168,7 +177,7 @@ impl Tls {
             // be continued.
             Err(HandshakeError::Failure(half) | HandshakeError::WouldBlock(half)) => {
                 let verdict = half.ssl().verify_result();
-                if verdict != X509VerifyResult::OK {
+                if verdict != X509VerifyResult::OK && !self.trusts_all {
                     return Err(ClientError::Failed(not_trusted(server_name, verdict)));
                 }
                 let error = half.into_error();

@@ -1,6 +1,13 @@
 //! Kafka's numbers of variable length, and the writing of its texts and record batches.
 
-use super::segment::HEADER;
+use std::io;
+
+use flate2::Compression;
+use kbo_core::topics::Codec;
+
+use super::records::Record;
+use super::segment::{CODEC, HEADER};
+use super::trim::compressed_with;
 
 /// The key and the value of a record.
 pub(crate) type Pair<'a> = [Option<&'a [u8]>; 2];
@@ -19,18 +26,33 @@ pub(crate) fn read_unsigned<E>(most: u32, mut next: impl FnMut() -> Result<u8, E
     Ok(None)
 }
 
-pub(crate) fn unsigned(mut rest: u64) -> Vec<u8> {
-    let mut bytes = vec![];
+fn put_unsigned(bytes: &mut Vec<u8>, mut rest: u64) {
     while rest > 0x7f {
         bytes.push(rest.to_le_bytes()[0] | 0x80);
         rest >>= 7;
     }
     bytes.push(rest.to_le_bytes()[0]);
+}
+
+fn put_signed(bytes: &mut Vec<u8>, number: i64) {
+    put_unsigned(bytes, ((number << 1) ^ (number >> 63)).cast_unsigned());
+}
+
+fn put_field(bytes: &mut Vec<u8>, field: Option<&[u8]>) {
+    put_signed(bytes, field.map_or(-1, |field| (field.len() as u64).cast_signed()));
+    bytes.extend_from_slice(field.unwrap_or_default());
+}
+
+pub(crate) fn unsigned(number: u64) -> Vec<u8> {
+    let mut bytes = vec![];
+    put_unsigned(&mut bytes, number);
     bytes
 }
 
 pub fn zigzag(number: i64) -> Vec<u8> {
-    unsigned(((number << 1) ^ (number >> 63)).cast_unsigned())
+    let mut bytes = vec![];
+    put_signed(&mut bytes, number);
+    bytes
 }
 
 /// A compact string.
@@ -40,45 +62,140 @@ pub(crate) fn text(text: &str) -> Vec<u8> {
 
 /// A record. Its time and offset count from those of its batch, and its headers are encoded already.
 pub fn record(time: i64, offset: i64, pair: Pair<'_>, (count, headers): (i64, &[u8])) -> Vec<u8> {
-    let length = |bytes: &[u8]| (bytes.len() as u64).cast_signed();
-    let mut bytes = [vec![0], zigzag(time), zigzag(offset)].concat();
-    for field in pair {
-        bytes.extend(zigzag(field.map_or(-1, length)));
-        bytes.extend(field.unwrap_or_default());
-    }
-    bytes.extend(zigzag(count));
-    bytes.extend(headers);
-    bytes.splice(..0, zigzag(length(&bytes)));
+    let (mut content, mut bytes) = (vec![], vec![]);
+    put_content(&mut content, time, offset, pair, count);
+    content.extend_from_slice(headers);
+    put_field(&mut bytes, Some(&content));
     bytes
+}
+
+/// All of a record between its length and its headers.
+fn put_content(bytes: &mut Vec<u8>, time: i64, offset: i64, [key, value]: Pair<'_>, headers: i64) {
+    bytes.push(0);
+    put_signed(bytes, time);
+    put_signed(bytes, offset);
+    put_field(bytes, key);
+    put_field(bytes, value);
+    put_signed(bytes, headers);
+}
+
+/// The producer of a batch, with the sequence number of its first record.
+#[derive(Clone, Copy)]
+pub struct Origin {
+    pub id: i64,
+    pub epoch: i16,
+    pub sequence: i32,
+}
+
+impl Origin {
+    pub const NONE: Self = Self {
+        id: -1,
+        epoch: -1,
+        sequence: -1,
+    };
+}
+
+/// Collects records with consecutive offsets.
+#[derive(Default)]
+pub struct BatchBuilder {
+    content: Vec<u8>,
+    /// The record that is being added.
+    last: Vec<u8>,
+    count: i32,
+    /// The first time and the latest.
+    times: Option<[i64; 2]>,
+}
+
+impl BatchBuilder {
+    /// Adds a record, unless the batch has others and would get more than `most` bytes. Returns whether it has.
+    pub fn add(&mut self, record: &Record<'_>, most: usize) -> bool {
+        let time = record.timestamp.unwrap_or(-1);
+        let [first, latest] = self.times.unwrap_or([time; 2]);
+        self.last.clear();
+        let headers = (record.headers.len() as u64).cast_signed();
+        put_content(
+            &mut self.last,
+            time.wrapping_sub(first),
+            self.count.into(),
+            [record.key, record.value],
+            headers,
+        );
+        for (name, value) in &record.headers {
+            put_field(&mut self.last, Some(name));
+            put_field(&mut self.last, *value);
+        }
+        if self.count > 0 && HEADER + self.content.len() + self.last.len() + 5 > most {
+            return false;
+        }
+        put_field(&mut self.content, Some(&self.last));
+        (self.count, self.times) = (self.count + 1, Some([first, latest.max(time)]));
+        true
+    }
+
+    pub fn records(&self) -> usize {
+        self.count.unsigned_abs() as usize
+    }
+
+    /// The batch, beginning at this offset.
+    pub fn finish(self, offset: i64, codec: Codec, origin: Origin) -> io::Result<Vec<u8>> {
+        let attributes = (0..=CODEC)
+            .find(|number| Codec::of(*number) == Some(codec))
+            .unwrap_or(0);
+        if codec == Codec::None {
+            return Ok(self.sealed(offset, -1, attributes, origin));
+        }
+        // Only a single record can be too large for its topic without the best compression.
+        let effort = if self.count == 1 {
+            Compression::best()
+        } else {
+            Compression::fast()
+        };
+        let content = compressed_with(attributes, effort, &mut |output| output.write_all(&self.content))?;
+        Ok(Self { content, ..self }.sealed(offset, -1, attributes, origin))
+    }
+
+    fn sealed(self, offset: i64, leader_epoch: i32, attributes: i16, origin: Origin) -> Vec<u8> {
+        let [first, latest] = self.times.unwrap_or([-1; 2]);
+        let length = i32::try_from(HEADER - 12 + self.content.len()).unwrap_or(i32::MAX);
+        let mut bytes = [
+            &offset.to_be_bytes()[..],
+            &length.to_be_bytes(),
+            &leader_epoch.to_be_bytes(),
+            &[2, 0, 0, 0, 0],
+            &attributes.to_be_bytes(),
+            &(self.count - 1).max(0).to_be_bytes(),
+            &first.to_be_bytes(),
+            &latest.to_be_bytes(),
+            &origin.id.to_be_bytes(),
+            &origin.epoch.to_be_bytes(),
+            &origin.sequence.to_be_bytes(),
+            &self.count.to_be_bytes(),
+            &self.content,
+        ]
+        .concat();
+        let sum = crc32c::crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&sum.to_be_bytes());
+        bytes
+    }
 }
 
 /// An uncompressed batch without a producer, whose records all have the same time.
 pub fn batch(offset: i64, epoch: i32, attributes: i16, time: i64, pairs: &[Pair<'_>]) -> Vec<u8> {
-    let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes();
-    let records = (0..).zip(pairs).flat_map(|(at, pair)| record(0, at, *pair, (0, &[])));
-    let (records, time) = (Vec::from_iter(records), time.to_be_bytes());
-    let (last, no_producer) = (number(pairs.len().saturating_sub(1)), [0xff; 8 + 2 + 4]);
-    let summed = [
-        &attributes.to_be_bytes()[..],
-        &last,
-        &time,
-        &time,
-        &no_producer,
-        &number(pairs.len()),
-        &records,
-    ]
-    .concat();
-    let (length, sum) = (
-        number(HEADER - 12 + records.len()),
-        crc32c::crc32c(&summed).to_be_bytes(),
-    );
-    [
-        &offset.to_be_bytes()[..],
-        &length,
-        &epoch.to_be_bytes(),
-        &[2],
-        &sum,
-        &summed,
-    ]
-    .concat()
+    let mut batch = BatchBuilder {
+        times: Some([time; 2]),
+        ..BatchBuilder::default()
+    };
+    for &[key, value] in pairs {
+        batch.add(
+            &Record {
+                offset,
+                timestamp: Some(time),
+                key,
+                value,
+                headers: vec![],
+            },
+            usize::MAX,
+        );
+    }
+    batch.sealed(offset, epoch, attributes, Origin::NONE)
 }

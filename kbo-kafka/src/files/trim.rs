@@ -99,13 +99,22 @@ fn encoded(entry: &Entry<'_>, base: i64, time: i64) -> Vec<u8> {
 
 /// What `fill` writes, in the codec of a batch with these attributes.
 pub fn compressed(attributes: i16, fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>) -> io::Result<Vec<u8>> {
+    compressed_with(attributes, flate2::Compression::best(), fill)
+}
+
+/// The same with this level for gzip.
+pub(super) fn compressed_with(
+    attributes: i16,
+    gzip: flate2::Compression,
+    fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
     match Codec::of(attributes & CODEC) {
         None | Some(Codec::None) => {
             let mut bytes = vec![];
             fill(&mut bytes).map(|()| bytes)
         }
         Some(Codec::Gzip) => {
-            let mut encoder = GzEncoder::new(vec![], flate2::Compression::best());
+            let mut encoder = GzEncoder::new(vec![], gzip);
             fill(&mut encoder).and_then(|()| encoder.finish())
         }
         Some(Codec::Snappy) => {

@@ -1,35 +1,31 @@
 //! A running cluster as a client on the central machine sees it. Everything here blocks.
 //!
-//! librdkafka writes the records ([`Producer`]). The few requests around that are those of `admin`, because rdkafka's
-//! interface has no topic ids, no log end offsets, and drops the reason that a broker gives for a refusal. This module finds the right
-//! broker for each, and repeats it as long as waiting may help.
+//! This module finds the right broker for each request, and repeats it as long as waiting may help.
 
 mod endpoints;
 mod logs;
-#[cfg_attr(not(feature = "librdkafka"), path = "no_producer.rs")]
 mod producer;
 mod reader;
 #[cfg(test)]
-#[cfg(feature = "librdkafka")]
 mod tests;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-pub use endpoints::{endpoints_at, of_broker};
+pub use endpoints::of_broker;
 use kbo_core::ports::endpoints::ClientEndpoint;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::run::cancel::Cancel;
 pub use logs::Edge;
-pub use producer::Producer;
+pub use producer::{Delivery, Producer};
 pub use reader::{Answer, ClusterReader, Groups, Listed, Part, ReadSoFar};
 pub use topics::{NewTopic, Settings};
 
 pub use crate::client::admin::Position;
 use crate::client::{Client, ClientError, patiently};
-use crate::files::records::Record;
 
 /// Time for all attempts of a request.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -38,8 +34,9 @@ const REPLAY_ACLS: &str =
     "the principal needs CREATE, WRITE, READ, DESCRIBE_CONFIGS and ALTER_CONFIGS on the topic, and READ on its groups";
 
 /// A cluster that has let kbo in.
+#[derive(Clone)]
 pub struct Remote {
-    client: Client,
+    client: Arc<Client>,
     cancel: Cancel,
 }
 
@@ -52,61 +49,25 @@ pub struct LiveTopic {
     pub leaders: BTreeMap<i32, String>,
 }
 
-/// What became of a record.
-#[derive(Debug)]
-pub struct Delivery {
-    /// The number that it was sent with.
-    pub number: usize,
-    /// The partition of the target topic.
-    pub partition: i32,
-    /// Its offset, once all replicas in sync have it. After an error it may have been written or not.
-    pub offset: Result<i64, NodeError>,
-}
-
-impl Producer {
-    /// Checks that this build can write records. [`Remote::enter`] does so first, so that no replay begins without.
-    ///
-    /// # Errors
-    /// [`NodeErrorKind::Refused`] without the cargo feature `librdkafka`.
-    pub fn check_built_in() -> Result<(), NodeError> {
-        if cfg!(feature = "librdkafka") {
-            return Ok(());
-        }
-        let text = "cannot replay records: this program was built without librdkafka";
-        Err(NodeError::new(NodeErrorKind::Refused, text).hint("build it with kbo's cargo feature `librdkafka`"))
-    }
-
-    /// The timestamp with which a record is written. librdkafka would replace 0 by the current time, so that becomes 1 ms.
-    pub fn timestamp(record: &Record<'_>) -> Option<i64> {
-        record.timestamp.map(|time| time.max(1))
-    }
-}
-
 impl Remote {
     /// Logs in, and asks which cluster this is. It is tried once; later requests are repeated for two minutes, or until `cancel`.
     ///
     /// # Errors
     /// Fails with the address and the reason.
     pub fn enter(endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
-        Producer::check_built_in()?;
         let remote = Self::enter_for(REPLAY_ACLS, endpoint, cancel)?;
         remote.client.prove_brokers()?;
         Ok(remote)
     }
 
     fn enter_for(acls: &'static str, endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
-        let client = Client::enter(endpoint, acls)?;
+        let client = Arc::new(Client::enter(endpoint, acls)?);
         Ok(Self { client, cancel })
     }
 
     /// The id of the cluster.
     pub fn cluster_id(&self) -> &str {
         self.client.cluster_id()
-    }
-
-    /// The address at which it was entered.
-    pub fn address(&self) -> &str {
-        &self.client.endpoint().address
     }
 
     /// Describes a topic once all its partitions have a leader; `None` if it does not exist. Never creates it.

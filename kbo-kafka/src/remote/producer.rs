@@ -1,259 +1,247 @@
-//! Writes records with librdkafka's idempotent producer.
+//! Writes records, each of them once and in its order.
+//!
+//! A partition belongs to one thread, which sends its batches one after the other. Each has the producer's id and a sequence number, so
+//! a broker recognises one that is sent again after a failure.
 
-mod batches;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
 
-use std::time::Duration;
-
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::Codec;
-use parking_lot::Mutex;
-use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
-use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
-use rdkafka::{ClientConfig, ClientContext, Message};
 
-use self::batches::Batches;
-use super::{Delivery, PATIENCE, Remote};
+use super::{PATIENCE, Remote};
+use crate::client::admin::Broker;
+use crate::client::{ClientError, patiently};
+use crate::files::encoding::{BatchBuilder, Origin};
 use crate::files::records::Record;
 
-/// The most bytes that a record, and each of its headers, take in a batch besides their content.
-const FRAMING: (usize, usize) = (36, 10);
+/// Batches that are under way at once.
+const THREADS: usize = 6;
+/// How long a batch waits for more records if its thread has nothing else to do.
+const LINGER: Duration = Duration::from_millis(5);
 
 /// Writes to one topic. It queues whatever it is given, so its caller has to limit what is under way. Dropping it discards the queue.
 pub struct Producer {
-    inner: BaseProducer<Reports>,
-    topic: String,
-    batches: Batches<Waiting>,
-    /// Records that librdkafka has, and has not reported.
-    under_way: usize,
-    /// After a failure nothing more is sent.
-    has_failed: bool,
-    /// A record that librdkafka did not take. It is reported last, because the report of an earlier one may have the cause.
-    refused: Option<Report>,
+    /// Bytes of a batch before compression, unless a single record is larger.
+    most: usize,
+    lanes: Vec<Lane>,
+    deliveries: Receiver<Delivery>,
+    has_ended: Arc<AtomicBool>,
 }
 
-/// A record that librdkafka does not have yet.
-struct Waiting {
-    number: usize,
-    timestamp: Option<i64>,
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    headers: Option<OwnedHeaders>,
+/// What became of a batch.
+#[derive(Debug)]
+pub struct Delivery {
+    pub partition: i32,
+    pub records: usize,
+    /// Its first offset, once all replicas in sync have it. After an error it may have been written or not, and nothing more is sent.
+    pub offset: Result<i64, NodeError>,
+}
+
+/// The way to a thread.
+struct Lane {
+    queue: Sender<(i32, BatchBuilder)>,
+    under_way: usize,
+    /// The batches that still take records, by partition.
+    open: BTreeMap<i32, (Instant, BatchBuilder)>,
+}
+
+/// A thread.
+#[derive(Clone)]
+struct Writer {
+    remote: Remote,
+    topic: String,
+    codec: Codec,
+    producer: (i64, i16),
+    leaders: BTreeMap<i32, String>,
+    sequences: BTreeMap<i32, i32>,
+    has_ended: Arc<AtomicBool>,
 }
 
 impl Remote {
-    /// Starts a producer. A batch has at most `batch` bytes before compression, unless a single record is larger. gzip and zstd are not
-    /// built in: LZ4 takes their place.
+    /// Starts a producer. A batch has at most `batch` bytes before compression, unless a single record is larger.
     ///
     /// # Errors
-    /// Fails if librdkafka cannot use the credentials.
-    pub fn producer(&self, topic: &str, codec: Codec, batch: i64) -> Result<Producer, NodeError> {
-        let codec = match codec {
-            Codec::Gzip | Codec::Zstd => Codec::Lz4,
-            built_in => built_in,
-        };
-        self.client.prove_brokers().map_err(NodeError::from)?;
-        let mut config = self.login();
-        config
-            .set("bootstrap.servers", self.client.brokers().join(","))
-            .set("client.id", "kbo")
-            .set("enable.idempotence", "true")
-            // Otherwise it would go on behind a batch that has failed.
-            .set("enable.gapless.guarantee", "true")
-            .set("allow.auto.create.topics", "false")
-            .set("enable.metrics.push", "false")
-            .set("socket.nagle.disable", "true")
-            .set("compression.type", codec.as_str())
-            .set("batch.size", batch.to_string())
-            // Long enough to pass it a batch.
-            .set("linger.ms", "3")
-            // The broker decides what is too large, after compression.
-            .set("message.max.bytes", "1000000000")
-            .set("queue.buffering.max.messages", "10000000")
-            .set("message.timeout.ms", PATIENCE.as_millis().to_string());
-        let inner = config.create_with_context(Reports::default()).map_err(|error| {
-            let why = match error {
-                // Its text would quote the value, which may be a secret.
-                KafkaError::ClientConfig(_, _, key, _) => format!("librdkafka does not accept {key}"),
-                error => error.to_string(),
-            };
-            NodeError::new(NodeErrorKind::State, format!("cannot start the producer: {why}"))
-        })?;
-        Ok(Producer {
-            inner,
+    /// Fails if Kafka gives it no id.
+    pub fn producer(&self, topic: &str, codec: Codec, batch: usize) -> Result<Producer, NodeError> {
+        let register = |broker: &mut Broker| Ok((broker.new_producer()?, broker.takes_zstd()));
+        let (producer, takes_zstd) = self.retried("start a producer", || self.client.ask_any(register))?;
+        let writer = Writer {
+            remote: self.clone(),
             topic: topic.to_owned(),
-            batches: Batches::new(usize::try_from(batch).unwrap_or(0)),
-            under_way: 0,
-            has_failed: false,
-            refused: None,
+            codec: if codec == Codec::Zstd && !takes_zstd {
+                Codec::Gzip
+            } else {
+                codec
+            },
+            producer,
+            leaders: BTreeMap::new(),
+            sequences: BTreeMap::new(),
+            has_ended: Arc::default(),
+        };
+        let (report, deliveries) = channel();
+        let lanes = (0..THREADS).map(|_| {
+            let ((queue, batches), writer, report) = (channel(), writer.clone(), report.clone());
+            std::thread::Builder::new()
+                .name("kbo-producer".to_owned())
+                .spawn(move || writer.run(&batches, &report))?;
+            Ok(Lane {
+                queue,
+                under_way: 0,
+                open: BTreeMap::new(),
+            })
+        });
+        Ok(Producer {
+            most: batch,
+            lanes: lanes
+                .collect::<io::Result<_>>()
+                .map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot start a thread: {error}")))?,
+            deliveries,
+            has_ended: writer.has_ended,
         })
-    }
-
-    fn login(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        let mut protocol = "plaintext".to_owned();
-        if let Some(trust) = &self.client.endpoint().tls {
-            protocol = "ssl".to_owned();
-            config.set(
-                "ssl.endpoint.identification.algorithm",
-                if trust.verify_hostname { "https" } else { "none" },
-            );
-            match &trust.authorities {
-                Some(pem) => config.set("ssl.ca.pem", pem),
-                None => config.set(
-                    "ssl.ca.location",
-                    std::env::var("SSL_CERT_FILE").as_deref().unwrap_or("probe"),
-                ),
-            };
-            if let Some(own) = &trust.identity {
-                config
-                    .set("ssl.certificate.pem", &own.chain)
-                    .set("ssl.key.pem", own.key.expose());
-            }
-        }
-        if let Some(user) = &self.client.endpoint().sasl {
-            protocol.insert_str(0, "sasl_");
-            config
-                .set("sasl.username", &user.username)
-                .set("sasl.password", user.password.expose());
-            if let Some(mechanism) = user.mechanisms.first() {
-                config.set("sasl.mechanism", mechanism.name());
-            }
-        }
-        config.set("security.protocol", protocol);
-        config
     }
 }
 
 impl Producer {
-    /// Queues a record. It is sent by later calls of [`Self::deliveries`].
+    /// Queues a record. The last ones are sent by later calls of [`Self::deliveries`].
     ///
     /// # Errors
     /// Fails if the name of a header is not UTF-8.
-    pub fn send(&mut self, partition: i32, record: &Record<'_>, number: usize) -> Result<(), NodeError> {
-        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let (mut headers, mut bytes) = (None, FRAMING.0 + length(record.key) + length(record.value));
-        for &(name, value) in &record.headers {
-            let key = std::str::from_utf8(name).map_err(|_| {
-                NodeError::new(
-                    NodeErrorKind::State,
-                    "the name of a header is not UTF-8, which Kafka requires",
-                )
-            })?;
-            let earlier = headers.unwrap_or_else(|| OwnedHeaders::new_with_capacity(record.headers.len()));
-            headers = Some(earlier.insert(Header { key, value }));
-            bytes += FRAMING.1 + name.len() + length(value);
+    pub fn send(&mut self, partition: i32, record: &Record<'_>) -> Result<(), NodeError> {
+        if record.headers.iter().any(|(name, _)| str::from_utf8(name).is_err()) {
+            return Err(NodeError::new(
+                NodeErrorKind::State,
+                "the name of a header is not UTF-8, which Kafka requires",
+            ));
         }
-        let waiting = Waiting {
-            number,
-            timestamp: Self::timestamp(record),
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
-            headers,
-        };
-        self.batches.add(partition, waiting, bytes);
+        let lane = &mut self.lanes[lane_of(partition)];
+        let (since, batch) = lane
+            .open
+            .entry(partition)
+            .or_insert_with(|| (Instant::now(), BatchBuilder::default()));
+        if !batch.add(record, self.most) {
+            let full = std::mem::take(batch);
+            *since = Instant::now();
+            batch.add(record, self.most);
+            lane.pass(partition, full);
+        }
         Ok(())
     }
 
-    /// Sends what is due, and returns what became of the records of one batch, if there is news. Does not wait.
+    /// Sends what is due, and returns what has become of batches since the last call. Does not wait.
     pub fn deliveries(&mut self) -> Vec<Delivery> {
-        self.inner.poll(Duration::ZERO);
-        let mut reports = std::mem::take(&mut *self.inner.context().deliveries.lock());
-        self.under_way -= reports.len();
-        for (_, partition, offset) in &reports {
-            self.has_failed |= offset.is_err();
-            self.batches.confirmed(*partition);
+        let deliveries = Vec::from_iter(self.deliveries.try_iter());
+        for delivery in &deliveries {
+            self.lanes[lane_of(delivery.partition)].under_way -= 1;
         }
-        while !self.has_failed
-            && let Some((partition, batch)) = self.batches.next()
-        {
-            self.refused = batch
-                .into_iter()
-                .try_for_each(|record| self.pass(partition, record))
-                .err();
-            self.has_failed = self.refused.is_some();
+        let now = Instant::now();
+        for lane in self.lanes.iter_mut().filter(|lane| lane.under_way == 0) {
+            for (partition, (_, batch)) in
+                Vec::from_iter(lane.open.extract_if(.., |_, (since, _)| now - *since >= LINGER))
+            {
+                lane.pass(partition, batch);
+            }
         }
-        reports.extend(self.refused.take_if(|_| self.under_way == 0));
-        let delivery = |(number, partition, offset): Report| Delivery {
-            number,
-            partition,
-            offset: offset.map_err(|error| self.explained(&error)),
-        };
-        reports.into_iter().map(delivery).collect()
+        deliveries
     }
+}
 
-    /// Gives a record to librdkafka.
-    fn pass(&mut self, partition: i32, record: Waiting) -> Result<(), Report> {
-        let queued = self.inner.send(BaseRecord {
-            topic: &self.topic,
-            partition: Some(partition),
-            payload: record.value.as_deref(),
-            key: record.key.as_deref(),
-            timestamp: Some(record.timestamp.unwrap_or(-1)),
-            headers: record.headers,
-            delivery_opaque: record.number,
-        });
-        queued.map_err(|(error, _)| (record.number, partition, Err(error)))?;
+impl Drop for Producer {
+    fn drop(&mut self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+}
+
+fn lane_of(partition: i32) -> usize {
+    partition.unsigned_abs() as usize % THREADS
+}
+
+impl Lane {
+    fn pass(&mut self, partition: i32, batch: BatchBuilder) {
         self.under_way += 1;
-        Ok(())
-    }
-
-    fn explained(&self, error: &KafkaError) -> NodeError {
-        let code = error.rdkafka_error_code();
-        let mut text = code.map_or_else(|| error.to_string(), |code| code.to_string());
-        let hint = match code {
-            Some(RDKafkaErrorCode::MessageSizeTooLarge) => "raise max.message.bytes of the topic",
-            Some(RDKafkaErrorCode::InvalidTimestamp) => {
-                "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic"
-            }
-            Some(RDKafkaErrorCode::InvalidRecord) => {
-                "a compacted topic does not accept records without a key: check its cleanup.policy"
-            }
-            Some(RDKafkaErrorCode::TopicAuthorizationFailed) => "give the principal WRITE on the topic",
-            _ => {
-                let fatal = self.inner.client().fatal_error().map(|(_, why)| why);
-                if let Some(why) = fatal.or_else(|| self.inner.context().complaint.lock().clone()) {
-                    text = format!("{text}: {why}");
-                }
-                "check that the brokers run, and that as many replicas are in sync as min.insync.replicas requires"
-            }
-        };
-        NodeError::new(NodeErrorKind::State, text).hint(hint)
+        // The thread ends only after a failure, which is reported.
+        let _ = self.queue.send((partition, batch));
     }
 }
 
-/// The number of a record, its partition and its offset.
-type Report = (usize, i32, Result<i64, KafkaError>);
-
-/// Collects what librdkafka reports while it is polled.
-#[derive(Default)]
-struct Reports {
-    deliveries: Mutex<Vec<Report>>,
-    /// The last error of a connection, which explains a timeout.
-    complaint: Mutex<Option<String>>,
-}
-
-impl ClientContext for Reports {
-    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
-        tracing::debug!("librdkafka: {facility}: {message}");
-    }
-
-    fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!("librdkafka: {reason}");
-        if error.rdkafka_error_code() != Some(RDKafkaErrorCode::AllBrokersDown) {
-            *self.complaint.lock() = Some(reason.to_owned());
+impl Writer {
+    fn run(mut self, batches: &Receiver<(i32, BatchBuilder)>, report: &Sender<Delivery>) {
+        for (partition, batch) in batches {
+            if self.has_ended.load(Ordering::Relaxed) {
+                return;
+            }
+            let (records, offset) = (batch.records(), self.write(partition, batch));
+            let has_failed = offset.is_err();
+            // The first report of a failure is that of its cause.
+            let _ = report.send(Delivery {
+                partition,
+                records,
+                offset,
+            });
+            self.has_ended.fetch_or(has_failed, Ordering::Relaxed);
         }
     }
-}
 
-impl ProducerContext for Reports {
-    type DeliveryOpaque = usize;
+    fn write(&mut self, partition: i32, batch: BatchBuilder) -> Result<i64, NodeError> {
+        let next = self.sequences.entry(partition).or_default();
+        let (id, epoch) = self.producer;
+        let origin = Origin {
+            id,
+            epoch,
+            sequence: *next,
+        };
+        *next = next.wrapping_add(i32::try_from(batch.records()).unwrap_or(i32::MAX)) & i32::MAX;
+        let batch = batch.finish(0, self.codec, origin);
+        let batch = Bytes::from(
+            batch
+                .map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot compress the records: {error}")))?,
+        );
+        let (name, has_ended) = (PartitionName::new(&self.topic, partition), Arc::clone(&self.has_ended));
+        let attempt = || self.attempt(&name, batch.clone()).inspect_err(|_| self.leaders.clear());
+        patiently(PATIENCE, || !has_ended.load(Ordering::Relaxed), attempt).map_err(|error| match error {
+            ClientError::Failed(error) => error,
+            error => NodeError::from(error).hint(
+                "check that the brokers run, and that as many replicas are in sync as min.insync.replicas requires",
+            ),
+        })
+    }
 
-    fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
-        self.deliveries.lock().push(match result {
-            Ok(message) => (number, message.partition(), Ok(message.offset())),
-            Err((error, message)) => (number, message.partition(), Err(error.clone())),
-        });
+    fn attempt(&mut self, name: &PartitionName, batch: Bytes) -> Result<i64, ClientError> {
+        if self.leaders.is_empty() {
+            self.leaders = self.remote.known(&self.topic)?.leaders;
+        }
+        self.remote
+            .client
+            .ask_at(self.leaders.get(&name.number).as_slice(), |broker| {
+                let (code, message, offset) = broker.produce(name, batch)?;
+                let hint = match ResponseError::try_from_code(code) {
+                    Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge) => {
+                        "raise max.message.bytes of the topic"
+                    }
+                    Some(ResponseError::InvalidTimestamp) => {
+                        "raise message.timestamp.before.max.ms or message.timestamp.after.max.ms of the topic"
+                    }
+                    // Before Kafka 2.4 it was the second.
+                    Some(ResponseError::InvalidRecord | ResponseError::CorruptMessage) => {
+                        "a compacted topic does not accept records without a key: check its cleanup.policy"
+                    }
+                    Some(ResponseError::TopicAuthorizationFailed) => "give the principal WRITE on the topic",
+                    _ => return broker.check("Produce", code, &message).map(|()| offset),
+                };
+                let why = broker
+                    .check("Produce", code, &message)
+                    .err()
+                    .map(|error| error.to_string());
+                Err(NodeError::new(NodeErrorKind::State, why.unwrap_or_default())
+                    .hint(hint)
+                    .into())
+            })
     }
 }

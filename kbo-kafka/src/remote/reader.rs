@@ -41,6 +41,7 @@ pub struct Listed {
     pub id: [u8; 16],
     pub partitions: usize,
     pub replication: usize,
+    pub is_internal: bool,
 }
 
 /// What to fetch.
@@ -101,6 +102,10 @@ impl ClusterReader {
         reader.list().map(|_| reader)
     }
 
+    pub fn cluster_id(&self) -> &str {
+        self.remote.cluster_id()
+    }
+
     /// Lists the topics again, and returns whether they have changed.
     pub fn list(&mut self) -> Result<bool, NodeError> {
         self.metadata.take();
@@ -115,6 +120,7 @@ impl ClusterReader {
                         id,
                         partitions,
                         replication,
+                        is_internal: metadata.internal.contains(name),
                     },
                 )
             });

@@ -1,34 +1,90 @@
-//! The requests of a replay against librdkafka's mock cluster, which implements the protocol independently of kbo. It cannot create or
-//! configure topics: the end-to-end suite covers that on Kafka.
+//! What a real Kafka does not do on demand, on a fake with the versions of Kafka 1.0.
+
+use std::sync::OnceLock;
 
 use kbo_core::topics::Codec;
-use rdkafka::mocking::MockCluster;
-use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+use parking_lot::Mutex;
 
 use super::*;
+use crate::client::fake::{self, Bytes, Reply, Request};
 use crate::files::records::Record;
 
-fn enter(servers: &str) -> Remote {
-    let endpoint = ClientEndpoint {
-        address: servers.split(',').next().unwrap().to_owned(),
-        tls: None,
-        sasl: None,
+const PRODUCE: i16 = 0;
+const METADATA: i16 = 3;
+const OFFSET_COMMIT: i16 = 8;
+const FIND_COORDINATOR: i16 = 10;
+const API_VERSIONS: i16 = 18;
+const INIT_PRODUCER_ID: i16 = 22;
+
+/// Enters a broker that leads the only partition of `orders`. `writes` answers Produce and OffsetCommit with an error code, or hangs up.
+fn enter(metadata: i16, writes: impl Fn(&Request) -> Option<i16> + Send + Sync + 'static) -> Result<Remote, NodeError> {
+    let port = Arc::new(OnceLock::<u16>::new());
+    let own = Arc::clone(&port);
+    let answer = move |request: &Request| {
+        let mut out = Bytes::new(false);
+        let broker = |out: &mut Bytes| {
+            out.i32(1);
+            out.string(Some("127.0.0.1"));
+            out.i32((*own.wait()).into());
+        };
+        if !matches!(request.key, API_VERSIONS | PRODUCE) {
+            out.i32(0);
+        }
+        match request.key {
+            API_VERSIONS => {
+                let apis = [
+                    (PRODUCE, 3),
+                    (METADATA, metadata),
+                    (OFFSET_COMMIT, 3),
+                    (FIND_COORDINATOR, 1),
+                    (API_VERSIONS, 4),
+                    (INIT_PRODUCER_ID, 0),
+                ];
+                out.raw(&fake::api_versions(
+                    request.version,
+                    &apis.map(|(key, max)| (key, 0, max)),
+                ));
+            }
+            METADATA => {
+                out.i32(1);
+                broker(&mut out);
+                out.string(None);
+                out.string(Some("cluster"));
+                // The controller, and one topic without an error.
+                out.raw(&[0, 0, 0, 1, 0, 0, 0, 1, 0, 0]);
+                out.string(Some("orders"));
+                out.raw(&[0, 0, 0, 0, 1, 0, 0]);
+                [0, 1, 1, 1, 1, 1].into_iter().for_each(|number| out.i32(number));
+            }
+            FIND_COORDINATOR => {
+                out.i16(0);
+                out.string(None);
+                broker(&mut out);
+            }
+            INIT_PRODUCER_ID => out.raw(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0]),
+            _ => {
+                let Some(code) = writes(request) else {
+                    return Reply::Close;
+                };
+                out.i32(1);
+                out.string(Some("orders"));
+                out.raw(&[0, 0, 0, 1, 0, 0, 0, 0]);
+                out.i16(code);
+                if request.key == PRODUCE {
+                    out.i64(40);
+                    out.raw(&[0; 12]);
+                }
+            }
+        }
+        Reply::Bytes(fake::frame(request, false, &out.out))
     };
-    Remote::enter(endpoint, Cancel::default()).unwrap()
+    let port = port.get_or_init(|| fake::serve(answer));
+    Remote::enter(ClientEndpoint::open(format!("127.0.0.1:{port}")), Cancel::default())
 }
 
-#[test]
-fn each_partition_is_read_at_its_leader() {
-    let cluster = MockCluster::new(3).unwrap();
-    cluster.create_topic("orders", 2, 1).unwrap();
-    cluster.partition_leader("orders", 0, Some(2)).unwrap();
-    cluster.partition_leader("orders", 1, Some(3)).unwrap();
-    let remote = enter(&cluster.bootstrap_servers());
-    let topic = remote.topic("orders").unwrap().unwrap();
-    assert_ne!(topic.leaders[&0], topic.leaders[&1]);
-    assert_eq!(topic.id.len(), 32);
-
-    let mut producer = remote.producer("orders", Codec::None, 1 << 20).unwrap();
+/// Sends two batches, and returns what becomes of the first.
+fn produce(remote: &Remote) -> Result<i64, NodeError> {
+    let mut producer = remote.producer("orders", Codec::None, 1).unwrap();
     let record = Record {
         offset: 0,
         timestamp: None,
@@ -36,43 +92,59 @@ fn each_partition_is_read_at_its_leader() {
         value: Some(b"the value"),
         headers: vec![],
     };
-    producer.send(1, &record, 0).unwrap();
-    assert!(producer.deliveries().is_empty());
-    // Waits until the record is there.
-    let (batches, next) = remote.fetch("orders", 1, 0, 1 << 20).unwrap();
-    assert!(batches.windows(9).any(|bytes| bytes == b"the value"));
-    assert_eq!(next, 1);
-    assert_eq!(remote.offsets("orders", Edge::Start).unwrap(), [0, 0]);
-    assert_eq!(remote.offsets("orders", Edge::End).unwrap(), [0, 1]);
+    (0..2).for_each(|_| producer.send(0, &record).unwrap());
+    loop {
+        if let Some(delivery) = producer.deliveries().into_iter().next() {
+            return delivery.offset;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 #[test]
-fn a_commit_is_read_back_and_a_refusal_says_what_to_do() {
-    let cluster = MockCluster::new(3).unwrap();
-    cluster.create_topic("orders", 2, 1).unwrap();
-    let remote = enter(&cluster.bootstrap_servers());
-    let position = |offset, metadata: &str| Position {
-        offset,
-        metadata: metadata.to_owned(),
-    };
-    let positions = BTreeMap::from([(0, position(7, "noted")), (1, position(9, ""))]);
-    remote.commit("readers", "orders", &positions).unwrap();
+fn a_batch_is_sent_again_with_the_same_sequence_number_before_the_next() {
+    const NOT_LEADER: i16 = 6;
+    let sent = Arc::new(Mutex::new(vec![]));
+    let seen = Arc::clone(&sent);
+    let remote = enter(4, move |request| {
+        let mut seen = seen.lock();
+        seen.push(request.body.clone());
+        [None, Some(NOT_LEADER)].get(seen.len() - 1).copied().unwrap_or(Some(0))
+    });
+    assert_eq!(produce(&remote.unwrap()), Ok(40));
+    let sent = sent.lock();
+    assert!(sent[..3].iter().all(|body| *body == sent[0]));
+}
 
-    for (code, hint) in [
-        (
-            RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_MEMBER_ID,
-            "stop its consumers",
-        ),
-        (
-            RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
-            REPLAY_ACLS,
-        ),
-    ] {
-        cluster.request_errors(RDKafkaApiKey::OffsetCommit, &[code]);
+#[test]
+fn a_refusal_says_what_to_do() {
+    let error = produce(&enter(4, |_| Some(10)).unwrap()).unwrap_err();
+    assert_eq!(error.hint.as_deref(), Some("raise max.message.bytes of the topic"));
+    let positions = BTreeMap::from([(
+        0,
+        Position {
+            offset: 7,
+            metadata: String::new(),
+        },
+    )]);
+    for (code, hint) in [(25, "stop its consumers"), (30, REPLAY_ACLS)] {
+        let remote = enter(4, move |_| Some(code)).unwrap();
         let error = remote.commit("readers", "orders", &positions).unwrap_err();
         assert_eq!(
             (error.kind, error.hint.as_deref()),
             (NodeErrorKind::Refused, Some(hint))
         );
     }
+}
+
+#[test]
+fn a_broker_without_a_common_version_is_named_so() {
+    let error = enter(2, |_| None).err().unwrap();
+    assert!(
+        error
+            .message
+            .contains("no version of Metadata in common with kbo: it has 0 to 2"),
+        "{error}"
+    );
+    assert!(!error.hint.unwrap().contains("TLS"));
 }

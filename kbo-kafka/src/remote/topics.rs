@@ -31,7 +31,11 @@ impl NewTopic {
         let topic = CreatableTopic::default()
             .with_name(topic_name(&self.name))
             .with_num_partitions(self.partitions)
-            .with_replication_factor(self.replication);
+            .with_replication_factor(if broker.has_default_replication() {
+                self.replication
+            } else {
+                self.replication.max(1)
+            });
         broker.create_topic(topic, &self.settings, 30_000, dry_run)
     }
 }
@@ -44,7 +48,7 @@ impl Remote {
     /// Fails with Kafka's reason if it could not.
     pub fn rehearse(&self, topic: &mut NewTopic) -> Result<Settings, NodeError> {
         self.retried(&format!("create topic {}", topic.name), || {
-            self.client.ask_any(|broker| {
+            self.ask_controller(|broker| {
                 loop {
                     match topic.create(broker, true)? {
                         (INVALID_REPLICATION_FACTOR, ..) if topic.replication > 1 => topic.replication -= 1,
@@ -55,6 +59,18 @@ impl Remote {
         })
     }
 
+    fn ask_controller<T>(
+        &self,
+        question: impl FnOnce(&mut Broker) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let metadata = self.client.ask_any(|broker| broker.metadata(&[]))?;
+        let controller = metadata.brokers.get(&metadata.controller);
+        self.client.ask_at(
+            &Vec::from_iter(controller.into_iter().chain(self.client.brokers())),
+            question,
+        )
+    }
+
     /// Creates a topic, and waits until its partitions have leaders.
     ///
     /// # Errors
@@ -62,7 +78,7 @@ impl Remote {
     pub fn create(&self, topic: &NewTopic) -> Result<LiveTopic, NodeError> {
         let doing = format!("create topic {}", topic.name);
         self.retried(&doing, || {
-            self.client.ask_any(|broker| {
+            self.ask_controller(|broker| {
                 let (code, why, _) = topic.create(broker, false)?;
                 broker.check("CreateTopics", code, &why)
             })

@@ -2,6 +2,7 @@
 
 pub mod config;
 pub mod launch;
+pub mod portable;
 pub mod properties;
 pub mod provider;
 pub(crate) mod quorum;

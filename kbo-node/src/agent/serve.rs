@@ -174,6 +174,7 @@ impl Session {
                     Ok(request) => self.answer(request).await,
                     Err(error) => Err(error),
                 },
+                Frame::Token(json) => decode_and_wipe(json).map(kbo_kafka::client::sasl::token::receive),
                 // The abort was sent before the client received the reply.
                 Frame::Abort => Ok(()),
                 Frame::Goodbye => {

@@ -200,7 +200,7 @@ impl LocalNode {
             let listeners = remote::of_broker(&config, &addresses, &Credentials::gather(access, surroundings)?);
             listeners.map(|listeners| ClientEndpoints {
                 cluster_id: cluster_id.map(|id| id.to_string()),
-                listeners,
+                ..listeners
             })
         })
         .await

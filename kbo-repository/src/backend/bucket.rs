@@ -22,9 +22,13 @@ use bytes::Bytes;
 use classes::Archived;
 use credentials::Keys;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kbo_core::config::bucket::Bucket as Settings;
+use kbo_core::config::bucket::{Bucket as Settings, Credentials};
+use kbo_core::ports::login::AwsKey;
 use kbo_core::run::report::Requests;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum as Algorithm};
+use kbo_core::secret::Secret;
+use object_store::aws::{
+    AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredentialProvider, Checksum as Algorithm,
+};
 use object_store::path::Path as Object;
 use object_store::{
     ClientOptions, GetOptions, GetRange, HeaderMap, HeaderValue, ObjectStore, PutMode, PutPayload, RetryConfig,
@@ -78,6 +82,42 @@ impl Drop for Connected {
             runtime.shutdown_background();
         }
     }
+}
+
+/// The access key of a profile, or the one that a bucket without settings would get. Blocks.
+///
+/// # Errors
+/// Fails with the place that has no key.
+pub fn access_key(profile: Option<&str>) -> io::Result<AwsKey> {
+    // A profile that is not in the file must not lead to the role of the machine.
+    let named = std::env::var("AWS_PROFILE")
+        .ok()
+        .filter(|name| !name.is_empty() && std::env::var_os("AWS_ACCESS_KEY_ID").is_none());
+    let from = profile
+        .or(named.as_deref())
+        .map_or(Credentials::Usual, |profile| Credentials::File {
+            path: None,
+            profile: Some(profile.to_owned()),
+        });
+    // The library has its ways to a key only in the client of a bucket.
+    let builder = AmazonS3Builder::from_env()
+        .with_bucket_name("none")
+        .with_http_connector(Wire::local()?);
+    let keys: AwsCredentialProvider = match (Keys::new(&from), Role::of(&builder)?) {
+        (Some(keys), _) => Arc::new(keys),
+        (_, Some(role)) => Arc::new(role),
+        _ => Arc::clone(builder.build().map_err(|error| Problem::of(&error))?.credentials()),
+    };
+    let key = Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(keys.get_credential());
+    let key = key.map_err(|error| Problem::of(&error))?;
+    Ok(AwsKey {
+        id: key.key_id.clone(),
+        secret: Secret::new(&key.secret_key),
+        session: key.token.as_ref().map(Secret::new),
+    })
 }
 
 impl Connected {

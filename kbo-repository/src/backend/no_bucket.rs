@@ -15,6 +15,14 @@ fn refuse<T>() -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::Unsupported, why))
 }
 
+/// Fails, because the library that finds access keys is missing.
+pub fn access_key(_profile: Option<&str>) -> io::Result<kbo_core::ports::login::AwsKey> {
+    Err(io::Error::new(
+        io::ErrorKind::Unsupported,
+        "this kbo was built without the cargo feature `s3`",
+    ))
+}
+
 impl Bucket {
     /// The one of a configuration. Only its address is used, for messages.
     pub fn new(settings: &Settings) -> Self {

@@ -6,9 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use kbo_core::agent::Standing;
 use kbo_core::ids::NodeName;
+use kbo_core::ports::login::TokenSource;
 use kbo_core::ports::node::*;
 use kbo_core::ports::stream::{ByteSink, ByteSource, StreamError};
+use kbo_core::secret::Secret;
 use kbo_core::text::counted;
+use kbo_kafka::client::sasl::token;
 use tokio::sync::Mutex;
 
 use super::connection::Connection;
@@ -126,6 +129,16 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         let mut reply = self.send_request(&request).await?;
         match (&request, &mut reply) {
             (Request::EndLease(_), Reply::Done) => self.slot.lock().await.leased = None,
+            (_, Reply::Kafka(KafkaAnswer::ClientEndpoints(endpoints))) => {
+                let logins = endpoints
+                    .listeners
+                    .iter_mut()
+                    .flatten()
+                    .filter_map(|one| one.sasl.as_mut()?.tokens());
+                for source in logins.filter(|source| **source == TokenSource::Centre) {
+                    *source = self.token_command().unwrap_or(TokenSource::Centre);
+                }
+            }
             (Request::Facts(_), Reply::Facts(facts)) => {
                 if let (Some(systemd), None, Ok(Some(container))) = (&self.systemd, &facts.unit, &facts.container) {
                     facts.unit = systemd.unit_of(&self.spec.container, container).await;
@@ -281,7 +294,23 @@ impl<C: Carrier + 'static> RemoteNode<C> {
         }
     }
 
+    fn token_command(&self) -> Option<TokenSource> {
+        let source = self.spec.kafka.sasl.clone()?.tokens().cloned();
+        source.filter(|source| matches!(source, TokenSource::Command(_)))
+    }
+
     async fn exchange(&self, connection: &mut Connection, request: &Request) -> Result<Reply, Failed> {
+        // The command's failure only counts if the agent does log in.
+        if matches!(request, Request::Kafka(_) | Request::Topics(_) | Request::Serving(_))
+            && let Some(source) = self.token_command()
+            && let Ok(token) = tokio::task::spawn_blocking(move || token::current(&source)).await
+        {
+            let token = token
+                .as_ref()
+                .map(Secret::expose)
+                .map_err(|error| NodeError::new(NodeErrorKind::Refused, error.to_string()));
+            connection.send(Frame::Token(encode(&token)?)).await?;
+        }
         connection.send(Frame::Request(encode(request)?)).await?;
         self.reply(connection).await
     }

@@ -117,6 +117,8 @@ frames! {
     13 "query" Query(json <= MAX_MESSAGE),
     /// Client: the [`Response`](kbo_core::ports::stream::Response).
     14 "response" Response(json <= MAX_MESSAGE),
+    /// Before a request that may log in to Kafka: what the token command has printed, or why it has failed.
+    15 "token" Token(json <= MAX_MESSAGE),
 }
 
 /// A violation of the protocol, or a failure of the stream.

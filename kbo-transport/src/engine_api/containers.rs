@@ -144,8 +144,19 @@ pub async fn pull(docker: &Docker, image: &str) -> Result<(), Error> {
         tag: (!has_tag).then(|| "latest".to_owned()),
         ..Default::default()
     };
-    let progress = docker.create_image(Some(options), None, None);
-    progress.try_for_each(|_| async { Ok(()) }).await
+    let pull = |login| {
+        docker
+            .create_image(Some(options.clone()), None, login)
+            .try_for_each(|_| async { Ok(()) })
+    };
+    let Some(login) = super::login::for_image(image).await else {
+        return pull(None).await;
+    };
+    match pull(Some(login)).await {
+        // A login that has expired is refused even for a public image.
+        Err(error) => pull(None).await.or(Err(error)),
+        pulled => pulled,
+    }
 }
 
 /// Runs a short command in a container of its own, and returns its standard output.

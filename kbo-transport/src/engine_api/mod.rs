@@ -4,6 +4,7 @@ pub mod containers;
 pub mod extent;
 pub mod files;
 pub mod layer;
+mod login;
 pub mod mounted;
 pub(crate) mod requests;
 pub mod sockets;

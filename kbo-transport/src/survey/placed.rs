@@ -23,6 +23,8 @@ pub struct Placed {
     pub labels: BTreeMap<String, String>,
     /// The networks on which it can reach other containers.
     pub networks: BTreeSet<String>,
+    /// The ports that it publishes: each inside with the one outside.
+    pub published: BTreeSet<(u16, u16)>,
     /// Its last start, by the clock of the engine.
     pub started: Option<jiff::Timestamp>,
     /// Its mounts, if this program runs in it.
@@ -61,8 +63,18 @@ pub async fn placed(host: &str) -> Result<Vec<Placed>, NodeError> {
                 });
             }
         }
-        let networks = container.network_settings.and_then(|settings| settings.networks);
+        let (networks, ports) = container
+            .network_settings
+            .map(|settings| (settings.networks, settings.ports))
+            .unwrap_or_default();
+        let published = ports.into_iter().flatten().filter_map(|(port, bindings)| {
+            Some((
+                port.strip_suffix("/tcp")?.parse().ok()?,
+                bindings?.first()?.host_port.as_ref()?.parse().ok()?,
+            ))
+        });
         placed.push(Placed {
+            published: published.collect(),
             id: container.id.unwrap_or_default(),
             name: seen.name,
             project: seen.project,

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kbo_core::config::{Access, Config, Ssh};
+use kbo_core::config::{Access, Config, Ssh, Tokens};
 use kbo_core::container::Body;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Member;
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::{ClientCredentials, Proof, Sasl, TokenSource};
 use kbo_core::ports::monitor::{Monitor, MonitorEvent, NODE_NOTE, NODE_WARNING};
 use kbo_core::ports::node::{NodeTransport, Owner};
 use kbo_core::secret::Secret;
@@ -322,8 +322,27 @@ fn kafka_access(config: &Config) -> Result<KafkaAccess, Error> {
             ))
         }
     };
+    let ca_pem = text(&kafka.ca, "ca")?;
+    let source = match (&kafka.tokens, sasl.as_ref().map(|sasl| sasl.proof.clone())) {
+        (Some(Tokens::Command(command)), _) => Some(TokenSource::Command(command.clone())),
+        (Some(Tokens::Endpoint(url, scope)), Some(Proof::Password(id, secret))) => {
+            Some(TokenSource::Provider(Box::new(ClientCredentials {
+                url: url.clone(),
+                id,
+                secret,
+                fields: scope.iter().map(|scope| ("scope".to_owned(), scope.clone())).collect(),
+                authorities: ca_pem.clone(),
+                trusts_system: true,
+                verify_hostname: true,
+            })))
+        }
+        _ => None,
+    };
+    let sasl = source
+        .map(|source| Sasl::of_tokens(source, kafka.extensions.clone()))
+        .or(sasl);
     Ok(KafkaAccess {
-        ca_pem: text(&kafka.ca, "ca")?,
+        ca_pem,
         cert_pem: text(&kafka.cert, "cert")?,
         key_pem: text(&kafka.key, "key")?.map(Secret::new),
         key_password: password.map(|password| Secret::new(password.lines().next().unwrap_or_default())),

@@ -2,4 +2,5 @@
 
 pub(crate) mod branch;
 pub(crate) mod drill;
+mod engine;
 pub(crate) mod seed;

@@ -5,7 +5,7 @@ target=aarch64-unknown-linux-gnu work=$LAB_FILES/arm64
 mkdir -p "$work/tests"
 
 echo '== arm64: build'
-export CC=aarch64-linux-gnu-gcc CXX=aarch64-linux-gnu-g++ CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+export CC=aarch64-linux-gnu-gcc CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 # With the same packages and features, the program and the tests share their libraries.
 cargo build --locked --ignore-rust-version --target $target --message-format json-render-diagnostics --features kbo-node/thorough \
   --package=kbo-{cli,sha256,disk,kafka,archive,node} --bin kbo --test files >"$work/built"

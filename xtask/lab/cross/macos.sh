@@ -5,12 +5,11 @@ zig=$cache/zig
 actionlint .github/workflows/*.yml
 
 [ -x $zig/bin/cargo-zigbuild ] || { python3 -m venv $zig && $zig/bin/pip install --quiet ziglang==0.17.1 cargo-zigbuild==0.24.1; }
-# librdkafka's configure script knows nothing of Cargo's target, and GNU's archives do not link.
+# GNU's archives do not link.
 wrap() { printf '#!/bin/sh\nexec %s %s "$@"\n' $zig/lib/*/site-packages/ziglang/zig "$2" >"$zig/$1" && chmod +x "$zig/$1"; }
 wrap cc 'cc -target aarch64-macos.13.0 -fno-sanitize=undefined'
-wrap c++ 'c++ -target aarch64-macos.13.0 -fno-sanitize=undefined'
 wrap ar ar
-export PATH=$zig/bin:$PATH CC=$zig/cc CXX=$zig/c++ AR=$zig/ar ZIG_GLOBAL_CACHE_DIR=$zig/cache XDG_CACHE_HOME=$zig/cache
+export PATH=$zig/bin:$PATH CC=$zig/cc AR=$zig/ar ZIG_GLOBAL_CACHE_DIR=$zig/cache XDG_CACHE_HOME=$zig/cache
 
 cargo-zigbuild clippy --locked --ignore-rust-version --target $target --keep-going -p kbo-cli -p xtask -- -D warnings
 # The tests that the workflow runs on a Mac.

@@ -258,9 +258,7 @@ impl Target {
         if !self.is_here() {
             let variable = format!("CARGO_TARGET_{}_LINKER", self.triple.to_uppercase().replace('-', "_"));
             command.env(variable, self.linker);
-            // librdkafka's configure script knows nothing of Cargo's target.
             command.env("CC", self.linker).env("HOST_CC", "cc");
-            command.env("CXX", self.linker.replace("gcc", "g++"));
         }
         let status = command.status().context("cannot run cargo build")?;
         if !status.success() {

@@ -9,7 +9,7 @@ use super::{Lack, Single, image, packages, paths};
 
 /// What builds a program for ARM64, and a machine for it.
 const FOR_ARM64: &[(&str, &str)] = &[
-    ("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu"),
+    ("aarch64-linux-gnu-gcc", "crossbuild-essential-arm64"),
     ("qemu-system-aarch64", "qemu-system-arm"),
     ("qemu-aarch64", "qemu-user"),
     ("depmod", "kmod"),

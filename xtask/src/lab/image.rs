@@ -72,22 +72,34 @@ pub(super) fn load_debian(suite: &str) -> Result<String> {
 
 /// Returns the folder with Kafka's jars for the lab's client. Creates it on first use.
 pub(super) fn jars(version: &str) -> Result<PathBuf> {
+    download(version, "pom.xml", &[format!("-Dkafka.version={version}")])
+}
+
+/// The same for any program on Maven Central.
+pub(crate) fn artifact(group: &str, name: &str, version: &str) -> Result<PathBuf> {
+    let _installing = paths::lock()?;
+    let properties =
+        [("group", group), ("name", name), ("version", version)].map(|(key, value)| format!("-Dlab.{key}={value}"));
+    download(&format!("{name}-{version}"), "artifact.xml", &properties)
+}
+
+fn download(name: &str, pom: &str, properties: &[String]) -> Result<PathBuf> {
     let cache = paths::cache_dir()?;
-    let libs = cache.join("libs").join(version);
+    let libs = cache.join("libs").join(name);
     if libs.is_dir() {
         return Ok(libs);
     }
-    crate::say(&format!("lab: downloading the jars of Kafka {version}"));
-    let new = cache.join("libs").join(format!("{version}.new"));
+    crate::say(&format!("lab: downloading the jars of {name}"));
+    let new = cache.join("libs").join(format!("{name}.new"));
     remove(&new)?;
     Cmd::new("mvn")
         .args(["--quiet", "--batch-mode", "--file"])
-        .arg(paths::source("pom.xml")?)
-        .arg(format!("-Dkafka.version={version}"))
+        .arg(paths::source(pom)?)
+        .args(properties)
         .args(["dependency:copy-dependencies", "-DincludeScope=runtime"])
         .arg(format!("-DoutputDirectory={}", new.display()))
         .run()
-        .with_context(|| format!("cannot download the jars of Kafka {version}"))?;
+        .with_context(|| format!("cannot download the jars of {name}"))?;
     one_log_binding(&new)?;
     rename(&new, &libs)?;
     Ok(libs)

@@ -39,13 +39,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
-use clap::{Subcommand, ValueEnum};
-
 pub(crate) use authority::write_secret;
 pub use authority::{Authority, Key, Set, Usage, Validity};
+use clap::{Subcommand, ValueEnum};
 pub(crate) use clean::in_debian;
 pub use client::{Probe, Served};
 pub(crate) use engine::{compose, weigh_like_a_service};
+pub(crate) use image::artifact;
 pub(crate) use kafka::with_values;
 pub use kafka::{Node, Role};
 pub(crate) use kubernetes::{Chart, Kubernetes};

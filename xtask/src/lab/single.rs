@@ -48,6 +48,8 @@ pub(crate) struct Single {
     pub(crate) image: String,
     /// Port for clients, on this machine and in the container.
     pub(crate) port: u16,
+    /// The ports of further listeners.
+    other_ports: Vec<u16>,
     client: Option<Served>,
 }
 
@@ -69,6 +71,11 @@ impl Single {
         version()
     }
 
+    /// The folder with the jars of that Kafka and its tools.
+    pub(crate) fn jars() -> Result<PathBuf> {
+        image::jars(&version())
+    }
+
     /// Chooses a name and a port. Nothing runs before [`Single::create`].
     pub(crate) fn new(image: &str) -> Result<Self> {
         let port = free_port()?;
@@ -85,6 +92,7 @@ impl Single {
             name,
             image: image.to_owned(),
             port,
+            other_ports: vec![],
             client: None,
         })
     }
@@ -109,6 +117,34 @@ impl Single {
         self.variables.insert(name.to_owned(), value.to_owned());
     }
 
+    /// Gives the next container a further listener, and returns its port. Clients are told the port `advertised`, if there is one.
+    pub(crate) fn listen(&mut self, name: &str, protocol: &str, advertised: Option<u16>) -> Result<u16> {
+        let port = free_port()?;
+        self.other_ports.push(port);
+        for (variable, entry) in [
+            ("KAFKA_LISTENERS", format!("{name}://:{port}")),
+            (
+                "KAFKA_ADVERTISED_LISTENERS",
+                format!("{name}://localhost:{}", advertised.unwrap_or(port)),
+            ),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", format!("{name}:{protocol}")),
+        ] {
+            let usual = || "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned();
+            self.variables
+                .entry(variable.to_owned())
+                .or_insert_with(usual)
+                .extend([",", &entry]);
+        }
+        Ok(port)
+    }
+
+    /// Sets variables for the next container, from lines `NAME=VALUE` without the prefix `KAFKA_`.
+    pub(crate) fn set_all(&mut self, lines: &str) {
+        for (name, value) in lines.lines().filter_map(|line| line.trim().split_once('=')) {
+            self.set(&format!("KAFKA_{name}"), value);
+        }
+    }
+
     /// Creates the container, in place of an earlier one and its anonymous volumes, and waits for its Kafka.
     pub(crate) fn create(&mut self) -> Result<()> {
         self.launch()?;
@@ -123,7 +159,12 @@ impl Single {
         docker()
             .args(["run", "--detach", "--hostname", "kafka", "--name", &self.name])
             .args(["--label", LABEL, "--stop-timeout", kafka::STOP_TIMEOUT])
-            .arg(format!("--publish=127.0.0.1:{0}:{0}", self.port))
+            .args(
+                self.other_ports
+                    .iter()
+                    .chain([&self.port])
+                    .map(|port| format!("--publish=127.0.0.1:{port}:{port}")),
+            )
             .args(variables.map(|(name, value)| format!("--env={name}={value}")))
             .args(self.mounts.iter().map(|mount| format!("--volume={mount}")))
             .arg(&self.image)

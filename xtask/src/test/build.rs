@@ -67,7 +67,7 @@ pub(crate) fn kbo_for_benchmarks() -> Result<PathBuf> {
     under_test().map_or_else(|| program(&build(&["--release", "-p", "kbo-cli"])?, "kbo"), Ok)
 }
 
-/// Builds kbo as quickly as possible: without optimisation, librdkafka and S3, and with the machine's OpenSSL where that links.
+/// Builds kbo as quickly as possible: without optimisation and S3, and with the machine's OpenSSL where that links.
 pub(crate) fn kbo_for_demo() -> Result<PathBuf> {
     const QUICKLY: [&str; 4] = ["-p", "kbo-cli", "--no-default-features", "--profile=demo"];
     if let Some(program) = under_test() {

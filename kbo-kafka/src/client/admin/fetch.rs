@@ -4,7 +4,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kbo_core::ports::topics::PartitionName;
 
-use super::{Broker, partitions, topic_name};
+use super::{Broker, partitions, since, topic_name};
 use crate::client::connection::ClientError;
 
 /// What to read of a partition.
@@ -56,11 +56,12 @@ impl Broker {
         let request = FetchRequest::default()
             .with_max_wait_ms(10_000)
             .with_isolation_level(fetch.read_committed.into());
-        let (code, mut fetched) = self.call(&request.with_topics(vec![asked]), |r, _| {
-            let (code, _session) = (r.i16()?, r.i32()?);
+        let (code, mut fetched) = self.call(&request.with_topics(vec![asked]), |r, version| {
+            let (code, _session) = since(version >= 7, r, |r| Ok((r.i16()?, r.i32()?)))?;
             let fetched = partitions(r, |r| {
                 let (code, end, last_stable, start) = (r.i16()?, r.i64()?, r.i64()?, r.i64()?);
-                let (aborted, _preferred) = (r.list(|r| Ok((r.i64()?, r.i64()?)))?, r.i32()?);
+                let aborted = r.list(|r| Ok((r.i64()?, r.i64()?)))?;
+                let _preferred = since(version >= 11, r, |r| r.i32())?;
                 let batches = r.bytes()?.to_vec();
                 Ok((
                     code,

@@ -14,7 +14,7 @@ use kbo_core::ports::topics::{LiveGroup, PartitionName};
 use kbo_core::topics::Committed;
 
 use super::protocols::Protocol;
-use super::{Broker, address, owned, partitions, structs, text, topic_name};
+use super::{Broker, address, owned, partitions, since, structs, text, topic_name};
 use crate::client::connection::ClientError;
 use crate::client::wire::Reader;
 
@@ -69,8 +69,8 @@ impl Broker {
         let (code, listed) = self.call(&ListGroupsRequest::default(), |r, version| {
             let code = r.i16()?;
             let groups = structs(r, |r| {
-                let (name, _protocol, state) = (owned(r)?, r.string()?, owned(r)?);
-                let kind = if version >= 5 { owned(r)? } else { String::new() };
+                let (name, _protocol, state) = (owned(r)?, r.string()?, since(version >= 4, r, owned)?);
+                let kind = since(version >= 5, r, owned)?;
                 Ok((name, state, kind.to_ascii_lowercase()))
             })?;
             Ok((code, groups))
@@ -183,9 +183,11 @@ impl Broker {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics);
-        let (found, code) = self.call(&request, |r, _| {
+        let (found, code) = self.call(&request, |r, version| {
             Ok((
-                partitions(r, |r| Ok((r.i64()?, r.i32()?, owned(r)?, r.i16()?)))?,
+                partitions(r, |r| {
+                    Ok((r.i64()?, since(version >= 5, r, Reader::i32)?, owned(r)?, r.i16()?))
+                })?,
                 r.i16()?,
             ))
         })?;

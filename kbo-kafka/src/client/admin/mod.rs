@@ -8,6 +8,7 @@ mod coordinators;
 mod fetch;
 mod groups;
 mod members;
+mod produce;
 mod producers;
 mod protocols;
 mod readiness;
@@ -20,7 +21,7 @@ use std::collections::BTreeMap;
 pub use fetch::{Fetch, Fetched};
 pub use groups::Position;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::TopicName;
+use kafka_protocol::messages::{ApiKey, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use kbo_core::config::Mechanism;
 use kbo_core::ids::ClusterId;
@@ -144,7 +145,11 @@ impl Broker {
         request: &R,
         decode: impl FnOnce(&mut Reader<'_>, i16) -> Result<T, Malformed>,
     ) -> Result<T, ClientError> {
-        let body = self.connection.call(version, request)?;
+        let body = if R::API == ApiKey::DescribeConfigs && version == 0 {
+            self.connection.call_without_flag(request)?
+        } else {
+            self.connection.call(version, request)?
+        };
         let mut reader = Reader::new(&body, R::API.response_header_version(version) > 0);
         reader.i32()?;
         Ok(decode(&mut reader, version)?)
@@ -176,6 +181,15 @@ pub(super) fn partitions<'a, T>(
         structs(r, |r| Ok((PartitionName::new(&topic, r.i32()?), fields(r)?)))
     })?;
     Ok(topics.into_iter().flatten().collect())
+}
+
+/// Reads a field that exists from some version on.
+fn since<'a, T: Default>(
+    exists: bool,
+    reader: &mut Reader<'a>,
+    field: impl FnOnce(&mut Reader<'a>) -> Result<T, Malformed>,
+) -> Result<T, Malformed> {
+    if exists { field(reader) } else { Ok(T::default()) }
 }
 
 /// Reads the answer to a request about a single thing.

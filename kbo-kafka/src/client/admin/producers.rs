@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{AllocateProducerIdsRequest, BrokerId, DescribeClusterRequest, InitProducerIdRequest};
+use kafka_protocol::messages::{AllocateProducerIdsRequest, BrokerId, DescribeClusterRequest};
 use kbo_core::ids::ClusterId;
 
 use super::{Broker, owned};
@@ -97,9 +97,7 @@ impl Broker {
 
     /// Requests ids from the broker, as producers do, until it issues `floor` or a higher one. Returns the first.
     pub(crate) fn issue_up_to(&mut self, floor: i64) -> Result<i64, ClientError> {
-        let request = InitProducerIdRequest::default()
-            .with_transactional_id(None)
-            .with_transaction_timeout_ms(i32::MAX);
+        let request = super::produce::init_request();
         let mut first = None;
         loop {
             let (code, id) = self.call(&request, |r, _| Ok((r.i16()?, r.i64()?)))?;

@@ -1,6 +1,6 @@
 //! Describes, creates, deletes and configures topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -22,10 +22,10 @@ use kbo_core::ports::node::PartitionState;
 use kbo_core::ports::topics::{Described, Extent, PartitionName, Shape};
 use kbo_core::restore::hold::topic_defaults;
 
-use super::{Broker, address, owned, single, structs, text, topic_name};
-use crate::client::connection::ClientError;
+use super::{Broker, address, owned, since, single, structs, text, topic_name};
+use crate::client::connection::{ClientError, too_old};
 use crate::client::messages::partition;
-use crate::client::wire::Malformed;
+use crate::client::wire::{Malformed, Reader};
 
 /// How long the controller may take, in milliseconds: less than the connection has.
 const TIMEOUT: i32 = 8000;
@@ -42,9 +42,13 @@ pub(super) const EARLIEST: i64 = -2;
 /// A Metadata response.
 pub(crate) struct ClusterMetadata {
     pub(crate) id: String,
+    /// With ZooKeeper, the only broker that creates topics.
+    pub(crate) controller: i32,
     /// `host:port` by `node.id`.
     pub(crate) brokers: BTreeMap<i32, String>,
-    /// The topics that were asked for and exist, each with its id and its partitions in order.
+    /// The topics that the cluster calls internal.
+    pub(crate) internal: BTreeSet<String>,
+    /// The topics that were asked for and exist, each with its id (zeros before Kafka 2.8) and its partitions in order.
     pub(crate) topics: BTreeMap<String, ([u8; 16], Vec<PartitionState>)>,
 }
 
@@ -77,20 +81,24 @@ impl Broker {
         let request = MetadataRequest::default()
             .with_topics(topics)
             .with_allow_auto_topic_creation(false);
-        let (brokers, id, answered) = self.call(&request, |r, version| {
-            if version < 10 {
-                return Err(Malformed("it has no topic ids, which require Kafka 2.8 or newer"));
-            }
+        // Before, asking for a topic would create it.
+        if self.apis.common::<MetadataRequest>() < Some(4) {
+            return Err(too_old::<MetadataRequest>(&self.apis, 4));
+        }
+        let mut internal = BTreeSet::new();
+        let (brokers, id, controller, answered) = self.call(&request, |r, version| {
             let brokers = structs(r, |r| Ok((r.i32()?, address(r)?, r.string()?)))?;
             let brokers = brokers.into_iter().map(|(id, address, _rack)| (id, address)).collect();
-            let (id, _controller) = (owned(r)?, r.i32()?);
+            let (id, controller) = (owned(r)?, r.i32()?);
             let topics = structs(r, |r| {
-                let (code, name, id, _is_internal) = (r.i16()?, owned(r)?, r.array::<16>()?, r.bool()?);
-                let (mut partitions, _operations) = (r.list(|r| partition(r, version, &name))?, r.i32()?);
+                let (code, name, id) = (r.i16()?, owned(r)?, since(version >= 10, r, Reader::array::<16>)?);
+                internal.extend(r.bool()?.then(|| name.clone()));
+                let mut partitions = r.list(|r| partition(r, version, &name))?;
+                let _operations = since(version >= 8, r, Reader::i32)?;
                 partitions.sort();
                 Ok((code, name, (id, partitions)))
             })?;
-            Ok((brokers, id, topics))
+            Ok((brokers, id, controller, topics))
         })?;
         let (mut topics, mut errors) = (BTreeMap::new(), vec![]);
         for (code, name, topic) in answered {
@@ -100,7 +108,16 @@ impl Broker {
                 Some(_) => errors.push((name, code)),
             }
         }
-        Ok((ClusterMetadata { id, brokers, topics }, errors))
+        Ok((
+            ClusterMetadata {
+                id,
+                controller,
+                brokers,
+                internal,
+                topics,
+            },
+            errors,
+        ))
     }
 
     /// Describes those of the topics that exist. Fails if the broker is not one of `cluster`.
@@ -171,9 +188,10 @@ impl Broker {
             .with_replica_id(BrokerId(asker))
             .with_isolation_level(i8::from(read_committed))
             .with_topics(topics.collect());
-        self.call(&request, |r, _| {
+        self.call(&request, |r, version| {
             super::partitions(r, |r| {
-                let (code, _time, offset, _epoch) = (r.i16()?, r.i64()?, r.i64()?, r.i32()?);
+                let (code, _time, offset, _epoch) =
+                    (r.i16()?, r.i64()?, r.i64()?, since(version >= 4, r, Reader::i32)?);
                 Ok((code, offset))
             })
         })
@@ -214,10 +232,13 @@ impl Broker {
             .with_topics(vec![topic.with_configs(configs.collect())])
             .with_timeout_ms(timeout_ms)
             .with_validate_only(dry_run);
-        self.call(&request, |r, _| {
+        self.call(&request, |r, version| {
             single(r, |r| {
-                let (_name, code, message, _partitions, _replicas) =
-                    (r.string()?, r.i16()?, owned(r)?, r.i32()?, r.i16()?);
+                let (_name, code, message) = (r.string()?, r.i16()?, owned(r)?);
+                if version < 5 {
+                    return Ok((code, message, BTreeMap::new()));
+                }
+                let (_partitions, _replicas) = (r.i32()?, r.i16()?);
                 let settings = structs(r, |r| {
                     let (key, value, _flags) = (owned(r)?, owned(r)?, r.array::<3>()?);
                     Ok((key, value))
@@ -272,14 +293,18 @@ impl Broker {
             .with_resource_name(text(name))
             .with_configuration_keys(None);
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let (code, message, settings) = self.call(&request, |r, _| {
+        let (code, message, settings) = self.call(&request, |r, version| {
             single(r, |r| {
                 let (code, message, _type, _name) = (r.i16()?, owned(r)?, r.array::<1>()?, r.string()?);
                 let settings = structs(r, |r| {
                     let (key, value, [_is_read_only, source, _is_sensitive]) = (owned(r)?, owned(r)?, r.array()?);
-                    let _synonyms = structs(r, |r| Ok((r.string()?, r.string()?, r.array::<1>()?)))?;
-                    let (_type, _documentation) = (r.array::<1>()?, r.string()?);
-                    Ok((with_defaults || source == OWN).then_some((key, value)))
+                    let _synonyms = since(version >= 1, r, |r| {
+                        structs(r, |r| Ok((r.string()?, r.string()?, r.array::<1>()?)))
+                    })?;
+                    let _type_and_documentation = since(version >= 3, r, |r| Ok((r.array::<1>()?, r.string()?)))?;
+                    // In place of the source, version 0 tells whether it is the default.
+                    let is_own = source == if version == 0 { 0 } else { OWN };
+                    Ok((with_defaults || is_own).then_some((key, value)))
                 })?;
                 Ok((code, message, settings))
             })

@@ -5,20 +5,24 @@
 //! between brokers. Credentials that were configured for clients must be usable, otherwise there is an error. Problems
 //! with the server's own credentials are only noted, unless nothing else works.
 
+mod bearer;
+mod client_file;
+mod librdkafka;
 mod own;
 mod source;
 mod stores;
 
 use std::path::Path;
 
+pub use client_file::{ClientFile, brokers_in};
 use kbo_core::config::Mechanism;
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::{Proof, Sasl};
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use source::Source;
 
 use super::jaas;
 use super::listener::{Protocol, client_auth_key};
-use super::sasl::{CREDENTIALS, unsupported};
+use super::sasl::{CREDENTIALS, TOKENS, unsupported};
 use super::tls::KafkaAccess;
 use crate::settings::config::NodeKafkaConfig;
 use crate::settings::surroundings::Surroundings;
@@ -57,7 +61,7 @@ impl Login {
     /// The credentials for SASL at one address. The node's own container learns nothing from its own password, even without TLS.
     pub(crate) fn sasl_for(&self, is_own_container: bool) -> Option<Sasl> {
         let mut sasl = self.sasl.clone()?;
-        sasl.plain_in_clear |= self.is_servers && is_own_container;
+        sasl.in_clear |= self.is_servers && is_own_container;
         Some(sasl)
     }
 }
@@ -89,32 +93,6 @@ impl Credentials {
             access,
             surroundings: Some(surroundings),
             client,
-        })
-    }
-
-    /// Those of a client's file alone. What a node would fall back on may be another user's, such as the entry `KafkaServer` of a JAAS file.
-    ///
-    /// # Errors
-    /// Also fails if the file has a key about identity or trust that kbo would not follow.
-    pub(crate) fn of_client(file: &str, surroundings: &Surroundings) -> Result<Self, NodeError> {
-        let client = named_client(file, surroundings)?;
-        let has = |key: &str| client.keys().any(|set| set == key);
-        let is_overruled = |key: &str| match key {
-            "ssl.keystore.certificate.chain" => !has("ssl.keystore.key"),
-            "ssl.keystore.location" => has("ssl.keystore.key"),
-            "ssl.truststore.location" => has("ssl.truststore.certificates"),
-            _ => false,
-        };
-        let unknown = Vec::from_iter(client.keys().filter(|key| is_unfollowed(key) || is_overruled(key)));
-        if !unknown.is_empty() {
-            let text = format!("{file} sets {}, which kbo cannot follow", unknown.join(", "));
-            return Err(NodeError::new(NodeErrorKind::Refused, text).hint(
-                "use the keys of Kafka's Java client: sasl.mechanism, sasl.jaas.config, and ssl.truststore.* and ssl.keystore.* with either a location or the texts",
-            ));
-        }
-        Ok(Self {
-            client: Some(client),
-            ..Self::default()
         })
     }
 
@@ -154,7 +132,15 @@ impl Credentials {
         }
         if protocol.has_sasl() && self.sasl(config, listener, protocol)?.is_none() {
             let text = format!("listener {listener} ({protocol}) requires SASL credentials, but there are none");
-            return Err(lacking(text).hint(CREDENTIALS));
+            let takes_passwords = takes(&mechanisms(config, listener), &Mechanism::WITH_PASSWORD);
+            return Err(if takes_passwords {
+                lacking(text).hint(CREDENTIALS)
+            } else {
+                lacking(format!(
+                    "listener {listener} ({protocol}) requires a token for OAUTHBEARER, but there is none"
+                ))
+                .hint(TOKENS)
+            });
         }
         Ok(())
     }
@@ -272,8 +258,20 @@ impl Credentials {
     }
 
     fn sasl(&self, config: &NodeKafkaConfig, listener: &str, protocol: Protocol) -> Result<Option<Sasl>, NodeError> {
-        if let Some(sasl) = &self.access.sasl {
-            return Ok(Some(sasl.clone()));
+        let offered = mechanisms(config, listener);
+        let is_taken = |sasl: &Sasl| match sasl.proof {
+            Proof::Password(..) => takes(&offered, &Mechanism::WITH_PASSWORD),
+            Proof::Token(..) => takes(&offered, &sasl.mechanisms),
+        };
+        // On a listener for clients, another login would get around the rights of the configured one.
+        let is_of_controllers = config.controller_listener_names.iter().any(|name| name == listener);
+        if let Some(sasl) = self
+            .access
+            .sasl
+            .as_ref()
+            .filter(|sasl| is_taken(sasl) || !is_of_controllers)
+        {
+            return Ok(is_taken(sasl).then(|| sasl.clone()));
         }
         if let Some(client) = &self.client {
             let theirs = self.client_protocol()?;
@@ -283,34 +281,22 @@ impl Credentials {
                 Some("SASL_PLAINTEXT") => true,
                 _ => false,
             };
-            if fits && let Some(sasl) = of_client(client)? {
+            if fits && let Some(sasl) = of_client(client)?.filter(is_taken) {
                 return Ok(Some(Sasl {
-                    plain_in_clear: theirs.as_deref() == Some("SASL_PLAINTEXT"),
+                    in_clear: theirs.as_deref() == Some("SASL_PLAINTEXT"),
                     ..sasl
                 }));
             }
         }
         match self.server(config, listener) {
-            Some(server) => of_server(&server, config, listener),
+            Some(server) => match of_server(&server, config, listener) {
+                Ok(Some(sasl)) if is_taken(&sasl) => Ok(Some(sasl)),
+                Ok(_) if takes(&offered, &[Mechanism::OAuthBearer]) => bearer::of_server(&server),
+                other => other.map(|_| None),
+            },
             None => Ok(None),
         }
     }
-}
-
-/// Whether a key is about identity or trust, and kbo neither uses it nor knows it to change nothing.
-fn is_unfollowed(key: &str) -> bool {
-    const FOLLOWED: &str = "security.protocol sasl.mechanism sasl.jaas.config ssl.key.password ssl.endpoint.identification.algorithm \
-        ssl.truststore.location ssl.truststore.password ssl.truststore.type ssl.truststore.certificates ssl.keystore.location \
-        ssl.keystore.password ssl.keystore.type ssl.keystore.key ssl.keystore.certificate.chain";
-    // Ciphers and versions, the renewal of tokens, Kerberos without its mechanism, and what only a server reads.
-    const IDLE: &str = "ssl.protocol ssl.enabled.protocols ssl.cipher.suites ssl.keymanager.algorithm ssl.trustmanager.algorithm \
-        ssl.secure.random.implementation sasl.login.refresh. sasl.kerberos. ssl.client.auth sasl.enabled.mechanisms \
-        sasl.mechanism.inter.broker.protocol security.inter.broker.protocol";
-    ["ssl.", "sasl.", "security.", "enable.ssl.", "enable.sasl."]
-        .iter()
-        .any(|family| key.starts_with(family))
-        && !FOLLOWED.split_whitespace().any(|known| known == key)
-        && !IDLE.split_whitespace().any(|known| key.starts_with(known))
 }
 
 /// Reads the client properties that kbo.toml names.
@@ -370,6 +356,14 @@ fn mechanisms(config: &NodeKafkaConfig, listener: &str) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
+/// Whether a listener with these [`mechanisms`] may take one of `ours`.
+fn takes(offered: &[String], ours: &[Mechanism]) -> bool {
+    offered.is_empty()
+        || offered
+            .iter()
+            .any(|name| name.parse().is_ok_and(|one| ours.contains(&one)))
+}
+
 /// Whether a listener requires a client certificate.
 fn wants_certificate(config: &NodeKafkaConfig, listener: &str, server: Option<&Source>) -> Result<bool, NodeError> {
     let (Some(server), Some(key)) = (server, client_auth_key(config, listener)) else {
@@ -396,6 +390,10 @@ fn of_client(client: &Source) -> Result<Option<Sasl>, NodeError> {
             }
         },
     };
+    if mechanism == Some(Mechanism::OAuthBearer) {
+        let jaas = jaas::parse(&text).map_err(|why| unreadable(client, KEY, why))?;
+        return bearer::of_node(client, &jaas, "");
+    }
     let found = of_jaas(&text, mechanism).map_err(|why| unreadable(client, KEY, why))?;
     found
         .ok_or_else(|| unreadable(client, KEY, "it has no username and password"))
@@ -403,7 +401,7 @@ fn of_client(client: &Source) -> Result<Option<Sasl>, NodeError> {
 }
 
 /// The credentials with which the node's Kafka logs in to other nodes. The mechanism that it uses for this comes first,
-/// then all others that have a user. `plain_in_clear` is false, because nobody has agreed to send this password without
+/// then all others that have a user. `in_clear` is false, because nobody has agreed to send this password without
 /// TLS.
 fn of_server(server: &Source, config: &NodeKafkaConfig, listener: &str) -> Result<Option<Sasl>, NodeError> {
     let is_controllers = config.controller_listener_names.iter().any(|name| name == listener);
@@ -413,8 +411,9 @@ fn of_server(server: &Source, config: &NodeKafkaConfig, listener: &str) -> Resul
         "sasl.mechanism.inter.broker.protocol"
     };
     let used: Option<Mechanism> = server.get(key)?.and_then(|name| name.parse().ok());
+    let used = used.filter(|used| Mechanism::WITH_PASSWORD.contains(used));
     let mut fault = None;
-    for mechanism in used.into_iter().chain(Mechanism::ALL) {
+    for mechanism in used.into_iter().chain(Mechanism::WITH_PASSWORD) {
         let key = format!("{}.sasl.jaas.config", mechanism.name().to_ascii_lowercase());
         let found = server.get(&key).and_then(|text| match text {
             Some(text) => of_jaas(&text, Some(mechanism)).map_err(|why| unreadable(server, &key, why)),
@@ -438,7 +437,7 @@ fn of_server(server: &Source, config: &NodeKafkaConfig, listener: &str) -> Resul
 fn of_jaas_file(server: &Source, used: Option<Mechanism>) -> Result<Option<Sasl>, NodeError> {
     let enabled = server.get("sasl.enabled.mechanisms")?;
     let is_enabled = |mechanism: &Mechanism| enabled.as_ref().is_none_or(|names| names.contains(mechanism.name()));
-    for mechanism in used.into_iter().chain(Mechanism::ALL).filter(is_enabled) {
+    for mechanism in used.into_iter().chain(Mechanism::WITH_PASSWORD).filter(is_enabled) {
         if let Some(text) = server.get(&format!("{}.{}", mechanism.name().to_ascii_lowercase(), own::OF_FILE))? {
             return of_jaas(&text, None).map_err(|why| unreadable(server, own::OF_FILE, why));
         }
@@ -467,9 +466,8 @@ fn of_jaas(text: &str, mechanism: Option<Mechanism>) -> Result<Option<Sasl>, &'s
     };
     Ok(Some(Sasl {
         mechanisms,
-        username: username.expose().to_owned(),
-        password: password.clone(),
-        plain_in_clear: false,
+        proof: Proof::Password(username.expose().to_owned(), password.clone()),
+        in_clear: false,
     }))
 }
 

@@ -33,24 +33,17 @@ pub(super) fn complete(mut own: SecretProperties, around: &Surroundings, listene
             add(format!("ssl.{what}.password"), &password);
         }
     }
-    let options = ["JAVA_TOOL_OPTIONS", "EXTRA_ARGS", "KAFKA_OPTS"]
-        .into_iter()
-        .filter_map(|name| around.variable(name));
-    let file = options
-        .flat_map(str::split_whitespace)
-        .rev()
-        .find_map(|word| word.strip_prefix("-Djava.security.auth.login.config="));
-    // Java takes a second `=` for "this file alone", and a URL as well as a path.
-    let file = file.and_then(|path| text(path.trim_start_matches('=').trim_start_matches("file:")));
+    let file = jaas_file(around);
     let of_listener = format!("{}.KafkaServer", listener.to_ascii_lowercase());
     for section in [&of_listener, "KafkaServer", "KafkaClient"] {
         for entry in file.iter().flat_map(|file| jaas::section(file, section)) {
-            let login = jaas::parse(entry)
-                .ok()
-                .filter(|login| login.option("password").is_some());
+            let is_login =
+                |login: &jaas::Jaas| login.option("password").is_some() || login.module == super::bearer::MODULE;
+            let login = jaas::parse(entry).ok().filter(is_login);
             let mechanisms: &[&str] = match login.as_ref().and_then(|login| login.module.rsplit('.').next()) {
                 Some("PlainLoginModule") => &["plain"],
                 Some("ScramLoginModule") => &["scram-sha-256", "scram-sha-512"],
+                Some("OAuthBearerLoginModule") => &["oauthbearer"],
                 _ => &[],
             };
             for mechanism in mechanisms {
@@ -59,6 +52,23 @@ pub(super) fn complete(mut own: SecretProperties, around: &Surroundings, listene
         }
     }
     own
+}
+
+/// A system property that the variables give to Java.
+pub(super) fn system_property<'a>(around: &'a Surroundings, name: &str) -> Option<&'a str> {
+    let options = ["JAVA_TOOL_OPTIONS", "EXTRA_ARGS", "KAFKA_OPTS"]
+        .into_iter()
+        .filter_map(|name| around.variable(name));
+    let mut words = options.flat_map(str::split_whitespace).rev();
+    words.find_map(|word| word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
+}
+
+pub(super) fn jaas_file(around: &Surroundings) -> Option<Zeroizing<String>> {
+    // Java takes a second `=` for "this file alone", and a URL as well as a path.
+    let path = system_property(around, OF_FILE)?
+        .trim_start_matches('=')
+        .trim_start_matches("file:");
+    around.script(path).map(Zeroizing::new)
 }
 
 /// Stands for `sasl.jaas.config` in the keys of entries from the JAAS file, which count after those in the properties.

@@ -42,7 +42,7 @@ impl Source {
         let Some(bytes) = read(path, MAX_PROPERTIES)? else {
             return Ok(None);
         };
-        let properties = properties::parse_bytes(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes));
+        let properties = as_saved(&bytes);
         Ok(Some(Self::new(
             path.display().to_string(),
             properties,
@@ -59,6 +59,22 @@ impl Source {
     pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         let set = self.properties.entries().filter(|(_, value)| !value.trim().is_empty());
         set.map(|(key, _)| key)
+    }
+
+    /// Sets a key, unless it is set.
+    pub(super) fn add(&mut self, key: &str, value: &str) {
+        if !self.has(key) {
+            self.properties.put(key.to_owned(), value.to_owned());
+        }
+    }
+
+    /// Other settings that name files in the same places, such as the options of a JAAS entry.
+    pub(super) fn beside(&self, properties: SecretProperties) -> Self {
+        Self::new(self.what.clone(), properties, self.surroundings.clone())
+    }
+
+    pub(super) fn surroundings(&self) -> &Surroundings {
+        &self.surroundings
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
@@ -89,10 +105,10 @@ impl Source {
         self.has("ssl.keystore.location") || self.has("ssl.keystore.key")
     }
 
-    /// Whether the check of host names is disabled, which means that the key is present but empty.
+    /// Whether the check of host names is disabled, which means that the key is empty, or `none` as in librdkafka.
     pub(super) fn skips_hostname_check(&self) -> Result<bool, NodeError> {
         const KEY: &str = "ssl.endpoint.identification.algorithm";
-        Ok(self.has(KEY) && self.get(KEY)?.is_none())
+        Ok(self.has(KEY) && self.get(KEY)?.is_none_or(|name| name.eq_ignore_ascii_case("none")))
     }
 
     /// Reads the file to which `key` refers.
@@ -121,4 +137,10 @@ impl Source {
             }
         }
     }
+}
+
+/// Reads properties as Java does, but without the marks of an editor.
+pub(super) fn as_saved(bytes: &[u8]) -> SecretProperties {
+    let text = kbo_disk::regular::decoded(bytes).map(Zeroizing::new);
+    properties::parse_bytes(text.as_ref().map_or(bytes, |text| text.as_bytes()))
 }

@@ -30,7 +30,9 @@ pub(super) fn trusted(source: &Source) -> Result<Option<String>, NodeError> {
                 .into_iter()
                 .map(|certificate| certificate.0)
                 .collect(),
+            // Java's own `cacerts` has no password, and Java then ignores one that is given.
             kind => open(kind, &bytes, password.as_ref(), None)
+                .or_else(|why| open(kind, &bytes, Some(&Secret::new("")), None).map_err(|_| why))
                 .map_err(|why| unusable(source, LOCATION, &path, &why, hint))?
                 .entries
                 .into_iter()
@@ -100,7 +102,7 @@ struct Identity {
 
 /// The format of a store, detected from its content. The configured type is ignored, because Java reads both kinds of
 /// stores under either name.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Jks,
     Pkcs12,
@@ -182,4 +184,8 @@ fn password(source: &Source, key: &str) -> Result<Option<Secret>, NodeError> {
 fn unusable(source: &Source, property: &str, place: &str, why: &str, hint: &str) -> NodeError {
     let text = format!("{property} in {} ({place}) cannot be used: {why}", source.what());
     NodeError::new(NodeErrorKind::State, text).hint(hint)
+}
+
+pub(super) fn is_pem(bytes: &[u8]) -> bool {
+    Kind::of(bytes) == Kind::Pem
 }

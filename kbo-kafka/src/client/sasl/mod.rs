@@ -1,10 +1,13 @@
-//! SASL logins with PLAIN (RFC 4616) and SCRAM, through Kafka's SaslHandshake and SaslAuthenticate requests.
+//! SASL logins with PLAIN (RFC 4616), SCRAM and OAUTHBEARER (RFC 7628), through Kafka's SaslHandshake and SaslAuthenticate requests.
 //!
 //! A KRaft broker accepts connections only after it has published the metadata with its SCRAM users. So if it rejects
 //! credentials, they are wrong, even directly after a start. A controller may not know the users before its quorum has
 //! a leader, but callers that wait for a quorum ignore such errors.
 
+mod msk;
+mod oidc;
 mod scram;
+pub mod token;
 
 use bytes::Bytes;
 #[cfg(feature = "fuzzing")]
@@ -12,7 +15,7 @@ pub(crate) use fuzzing::read_server;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use kbo_core::config::Mechanism;
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::{Proof, Sasl, TokenSource};
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::secret::{REDACTED, Secret};
 use scram::{Rejected, Scram};
@@ -77,12 +80,19 @@ pub(crate) fn log_in(
         tried.push(mechanism.name());
         let whose = |error| match error {
             ClientError::Failed(mut error) => {
-                error.message = format!("{} as user {}: {}", tried.join(", "), sasl.username, error.message);
+                error.message = match &sasl.proof {
+                    Proof::Password(user, _) => format!("{} as user {user}: {}", tried.join(", "), error.message),
+                    Proof::Token(..) => format!("{mechanism}: {}", error.message),
+                };
                 ClientError::Failed(error)
             }
             other => other,
         };
-        match converse(&mut connection, mechanism, sasl) {
+        let conversed = match &sasl.proof {
+            Proof::Password(user, password) => converse(&mut connection, mechanism, user, password),
+            Proof::Token(source, extensions) => present(&mut connection, source, extensions),
+        };
+        match conversed {
             Ok(()) => {
                 connection.mechanism = Some(mechanism);
                 return Ok(connection);
@@ -105,37 +115,48 @@ fn shake_hands(connection: &mut Connection, mechanism: Mechanism) -> Result<Sasl
     }
 }
 
-fn converse(connection: &mut Connection, mechanism: Mechanism, sasl: &Sasl) -> Result<(), Denied> {
-    match Scram::begin(mechanism, &sasl.username).map_err(rejected)? {
-        None => plain(connection, sasl),
-        Some(scram) => scrammed(connection, &scram, sasl),
-    }
-}
-
-fn plain(connection: &mut Connection, sasl: &Sasl) -> Result<(), Denied> {
-    if sasl.username.contains('\0') || sasl.password.expose().contains('\0') {
-        return Err(refused("user name and password must not contain a NUL".to_owned()).into());
-    }
-    let mut token = Zeroizing::new(Vec::with_capacity(
-        sasl.username.len() + sasl.password.expose().len() + 2,
-    ));
-    token.push(0);
-    token.extend_from_slice(sasl.username.as_bytes());
-    token.push(0);
-    token.extend_from_slice(sasl.password.expose().as_bytes());
-    authenticate(connection, token, sasl).map(drop)
-}
-
-fn scrammed(connection: &mut Connection, scram: &Scram, sasl: &Sasl) -> Result<(), Denied> {
-    let say = |text: String| Zeroizing::new(text.into_bytes());
-    let first = authenticate(connection, say(scram.first()), sasl)?;
-    let proof = scram.answer(&first, &sasl.password).map_err(rejected)?;
-    let last = authenticate(connection, say(proof.message.clone()), sasl)?;
+fn converse(connection: &mut Connection, mechanism: Mechanism, user: &str, password: &Secret) -> Result<(), Denied> {
+    let Some(scram) = Scram::begin(mechanism, user).map_err(rejected)? else {
+        if user.contains('\0') || password.expose().contains('\0') {
+            return Err(refused("user name and password must not contain a NUL".to_owned()).into());
+        }
+        return authenticate(connection, ["", user, password.expose()].join("\0"), password).map(drop);
+    };
+    let first = authenticate(connection, scram.first(), password)?;
+    let proof = scram.answer(&first, password).map_err(rejected)?;
+    let last = authenticate(connection, proof.message.clone(), password)?;
     proof.verify(&last).map_err(rejected)
 }
 
-/// Sends one message and returns the answer.
-fn authenticate(connection: &mut Connection, message: Zeroizing<Vec<u8>>, sasl: &Sasl) -> Result<Vec<u8>, Denied> {
+/// The broker answers a good token with nothing, and a bad one with its reason.
+fn present(connection: &mut Connection, source: &TokenSource, extensions: &[(String, String)]) -> Result<(), Denied> {
+    let token = token::current(source)?;
+    let extensions = String::from_iter(extensions.iter().map(|(name, value)| format!("{name}={value}\x01")));
+    let message = ["n,,\x01auth=Bearer ", token.expose(), "\x01", &extensions, "\x01"].concat();
+    let why = match authenticate(connection, message, &token) {
+        Ok(answer) if answer.is_empty() => return Ok(()),
+        Ok(answer) => format!(
+            "it refused the token{}",
+            said(Some(&String::from_utf8_lossy(&answer)), &token)
+        ),
+        Err(Denied::Credentials(error)) => error.to_string(),
+        Err(other) => return Err(other),
+    };
+    // One that was accepted before may have been revoked, or signed with a key that has expired.
+    if token::forget(source, &token) {
+        return Err(ClientError::NotYet(why).into());
+    }
+    let error = NodeError::new(NodeErrorKind::Refused, why);
+    Err(Denied::Credentials(
+        error
+            .hint("check the scope, the audience and the extensions; the broker's log has the reason")
+            .into(),
+    ))
+}
+
+/// Sends one message, which may have this secret, and returns the answer.
+fn authenticate(connection: &mut Connection, message: String, secret: &Secret) -> Result<Vec<u8>, Denied> {
+    let message = Zeroizing::new(message.into_bytes());
     let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_owner(message));
     let body = connection.call_for(LONGEST, SaslAuthenticateRequest::VERSIONS.max, &request)?;
     let answer = SaslAuthenticated::decode(&body).map_err(ClientError::from)?;
@@ -143,18 +164,18 @@ fn authenticate(connection: &mut Connection, message: Zeroizing<Vec<u8>>, sasl: 
         0 => Ok(answer.bytes),
         SASL_AUTHENTICATION_FAILED => Err(Denied::Credentials(refused(format!(
             "it refused the credentials{}",
-            said(answer.message.as_deref(), sasl)
+            said(answer.message.as_deref(), secret)
         )))),
         code => Err(refusal("SaslAuthenticate", code, None).into()),
     }
 }
 
 /// The server's error message without anything that must not be repeated, such as the password.
-fn said(message: Option<&str>, sasl: &Sasl) -> String {
+fn said(message: Option<&str>, secret: &Secret) -> String {
     let Some(message) = message.filter(|message| !message.is_empty()) else {
         return String::new();
     };
-    let password = sasl.password.expose();
+    let password = secret.expose();
     let message = if password.is_empty() {
         message.to_owned()
     } else {
@@ -189,6 +210,10 @@ fn refused(message: String) -> ClientError {
 pub(crate) const CREDENTIALS: &str = "set `sasl_username` and `sasl_password_file` in `[kafka]` of kbo.toml, \
      or put the user and password into a client.properties in the node's configuration directory";
 
+/// The same for a listener that only takes tokens.
+pub(crate) const TOKENS: &str = "set `sasl_token_url` with a user and a password, or `sasl_token_command`, in `[kafka]` of kbo.toml, \
+    or put a client.properties with OAUTHBEARER into the node's configuration directory";
+
 /// The error of a listener that offers these mechanisms, if kbo can use none of them.
 pub(crate) fn unsupported(offered: &[String]) -> Option<NodeError> {
     if offered.is_empty() || offered.iter().any(|name| name.parse::<Mechanism>().is_ok()) {
@@ -198,7 +223,8 @@ pub(crate) fn unsupported(offered: &[String]) -> Option<NodeError> {
         "it offers only {} for SASL, with which kbo cannot log in",
         offered.join(", ")
     );
-    let hint = "add a listener with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or one without SASL, such as SSL with client certificates";
+    let hint =
+        "add a listener with PLAIN, SCRAM or OAUTHBEARER, or one without SASL, such as SSL with client certificates";
     Some(
         NodeError::new(NodeErrorKind::Refused, text)
             .caused_by(Cause::UnsupportedMechanism)
@@ -221,6 +247,10 @@ fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encry
     } else {
         theirs.join(", ")
     };
+    if ours.is_empty() && matches!(sasl.proof, Proof::Token(..)) {
+        let text = "kbo only has the broker's own token, which it does not send without TLS";
+        return NodeError::new(NodeErrorKind::Refused, text).hint(TOKENS).into();
+    }
     let text = if ours.is_empty() {
         format!("it offers {theirs} for SASL, but kbo only has a user for PLAIN, which it does not use without TLS")
     } else {

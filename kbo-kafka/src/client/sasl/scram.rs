@@ -64,7 +64,7 @@ impl Scram {
 
     pub(super) fn with_nonce(mechanism: Mechanism, user: &str, nonce: String) -> Option<Self> {
         let digest = match mechanism {
-            Mechanism::Plain => return None,
+            Mechanism::Plain | Mechanism::OAuthBearer => return None,
             Mechanism::ScramSha256 => MessageDigest::sha256(),
             Mechanism::ScramSha512 => MessageDigest::sha512(),
         };

@@ -18,7 +18,7 @@ fn gives_away(node: &Node, listener: &str) -> bool {
     let login = node.login(listener, Protocol::SaslPlaintext).unwrap();
     let sasl = login.sasl.unwrap();
     assert_eq!(sasl.mechanisms, [Mechanism::Plain]);
-    sasl.plain_in_clear
+    sasl.in_clear
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kbo_certs::store::{Certificate, Content, Entry, PrivateKey, Store};
 use kbo_certs::{Jks, Pkcs12, Profile};
 use kbo_core::config::Mechanism;
+use kbo_core::ports::login::Proof;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 
@@ -71,11 +72,10 @@ impl Node {
     /// User, password and mechanisms.
     pub(super) fn sasl(&self, listener: &str, protocol: Protocol) -> Option<(String, String, Vec<Mechanism>)> {
         let sasl = self.login(listener, protocol).unwrap().sasl?;
-        Some((
-            sasl.username.clone(),
-            sasl.password.expose().to_owned(),
-            sasl.mechanisms,
-        ))
+        let Proof::Password(user, password) = sasl.proof else {
+            panic!("it has tokens")
+        };
+        Some((user, password.expose().to_owned(), sasl.mechanisms))
     }
 
     pub(super) async fn ask(&self) -> Result<KafkaAnswer, NodeError> {
@@ -417,6 +417,9 @@ fn the_files_that_variables_name_come_from_the_engine_and_serve_as_credentials()
         let login = credentials.login(&config, listener, Protocol::SaslSsl).unwrap();
         assert!(login.tls.unwrap().has_identity(), "{:?}", login.notes);
         let sasl = login.sasl.unwrap();
-        assert_eq!((sasl.username.as_str(), sasl.password.expose()), expected);
+        assert_eq!(
+            sasl.proof,
+            Proof::Password(expected.0.to_owned(), Secret::new(expected.1))
+        );
     }
 }

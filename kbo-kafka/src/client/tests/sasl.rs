@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kbo_core::config::Mechanism;
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::Sasl;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::secret::Secret;
 use openssl::base64::{decode_block, encode_block};
@@ -167,13 +167,12 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn authenticated(request: &Request, bytes: &[u8]) -> Reply {
-    assert_eq!(request.version, 1);
+    assert_eq!(request.version, 0);
     let mut out = Bytes::new(false);
     out.i16(0);
     out.string(None);
     out.i32(bytes.len() as i32);
     out.raw(bytes);
-    out.i64(0);
     Reply::Bytes(frame(request, false, &out.out))
 }
 
@@ -182,7 +181,6 @@ fn refused(request: &Request, message: &str) -> Reply {
     out.i16(58);
     out.string(Some(message));
     out.i32(0);
-    out.i64(0);
     Reply::Last(frame(request, false, &out.out))
 }
 
@@ -208,7 +206,7 @@ async fn plaintext(server: &Server, sasl: Sasl) -> Result<KafkaAnswer, NodeError
 
 #[tokio::test]
 async fn every_mechanism_lets_in_who_knows_the_password() {
-    for mechanism in Mechanism::ALL {
+    for mechanism in Mechanism::WITH_PASSWORD {
         let server = Server::new(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]);
         let answer = plaintext(&server, sasl(Some(mechanism), "pen,cil=")).await;
         assert_eq!(answer, Ok(KafkaAnswer::Alive), "{mechanism}");
@@ -218,7 +216,7 @@ async fn every_mechanism_lets_in_who_knows_the_password() {
 
 #[tokio::test]
 async fn a_wrong_password_is_an_error_at_once_that_names_the_user_and_shows_no_password() {
-    for mechanism in Mechanism::ALL {
+    for mechanism in Mechanism::WITH_PASSWORD {
         let server = Server::new(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]);
         let error = plaintext(&server, sasl(Some(mechanism), "hunter2")).await.unwrap_err();
         assert_eq!(error.kind, NodeErrorKind::Refused);

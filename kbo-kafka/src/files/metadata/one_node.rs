@@ -116,6 +116,13 @@ impl OneNode {
         }
     }
 
+    /// Leaves the topics of a capture only settings that Kafka starts with. kbo 0.5 took them as its source had them.
+    pub fn make_portable(&mut self) {
+        self.configs
+            .values_mut()
+            .for_each(|settings| drop(crate::settings::portable::of_topic(settings)));
+    }
+
     /// The number of partitions, with those of Kafka's own topics.
     pub fn partitions(&self) -> usize {
         self.topics.values().map(|(_, epochs)| epochs.len()).sum()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kbo_core::manifest::{FileList, Hashed, Sha256};
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::Sasl;
 use kbo_core::ports::node::{ArchiveReport, ContainerState, KafkaAnswer, NodeErrorKind, PartitionState};
 use kbo_core::secret::Secret;
 use kbo_transport::agent::proto::{

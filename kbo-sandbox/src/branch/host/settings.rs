@@ -91,6 +91,7 @@ impl Settings {
 
     /// Completes those of a capture, which has neither a broker's settings nor features.
     pub(crate) fn of_capture(&mut self, version: Option<&str>) {
+        self.metadata.make_portable();
         self.metadata
             .format_for(version.and_then(of_apache).unwrap_or_default());
     }

@@ -3,7 +3,7 @@
 use kbo_core::agent::Standing;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::{Companion, Dataset, DirSpec, Role, Runner};
-use kbo_core::ports::endpoints::Sasl;
+use kbo_core::ports::login::{Sasl, TokenSource};
 use kbo_core::secret::Secret;
 use kbo_kafka::client::tls::KafkaAccess;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,12 @@ impl From<&NodeSpec> for Open {
             key_pem: exposed(&spec.kafka.key_pem),
             key_password: exposed(&spec.kafka.key_password),
             verify_hostname: spec.kafka.verify_hostname,
-            sasl: spec.kafka.sasl.clone(),
+            sasl: spec.kafka.sasl.clone().map(|mut sasl| {
+                if let Some(source @ TokenSource::Command(_)) = sasl.tokens() {
+                    *source = TokenSource::Centre;
+                }
+                sasl
+            }),
             client_properties: spec.kafka.client_properties.clone(),
             engine_paths: spec.engine_paths.clone(),
             seen_paths: spec.seen_paths.clone(),

@@ -47,8 +47,6 @@ pub(super) enum Line {
 pub(super) struct Times {
     /// In milliseconds since 1970.
     pub(super) oldest: Option<i64>,
-    /// How many were changed from 0 to 1 ms.
-    pub(super) shifted: u64,
 }
 
 impl Times {
@@ -56,7 +54,6 @@ impl Times {
     pub(super) fn and(self, other: Self) -> Self {
         Self {
             oldest: self.oldest.into_iter().chain(other.oldest).min(),
-            shifted: self.shifted + other.shifted,
         }
     }
 }

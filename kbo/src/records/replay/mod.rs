@@ -1,5 +1,6 @@
 //! Writes the records of a topic from a backup into a running cluster. Nothing is stopped.
 
+mod all;
 mod audit;
 mod groups;
 mod map;
@@ -97,6 +98,8 @@ pub enum Existing {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum ReplayEvent<'a> {
+    /// The replay of this topic of the backup begins.
+    Topic(&'a str),
     /// Progress in a partition of the backup.
     Read {
         /// Number of the partition in the backup.
@@ -185,44 +188,104 @@ impl Cluster {
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
+        only(self.replay_each(backup, contents, vec![replay], target, watch).await?)
+    }
+
+    /// The same for several topics, one after the other.
+    ///
+    /// # Errors
+    /// Fails if nothing was written. Otherwise the last report has the failure that has ended it.
+    #[doc(hidden)]
+    pub async fn replay_each(
+        &self,
+        backup: Arc<dyn Opened>,
+        contents: ClusterContents,
+        replays: Vec<Replay>,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Vec<Replayed>, Error> {
         let in_store = self.config().storage.cold.join(".kbo/replays");
-        replay.run(backup, contents, in_store, target, watch).await
+        run_each(replays, backup, contents, in_store, target, watch).await
     }
 }
 
-impl Replay {
-    /// `maps` is the folder for offset maps, unless the request names one.
-    pub(crate) async fn run(
-        self,
-        backup: Arc<dyn Opened>,
-        mut contents: ClusterContents,
-        maps: PathBuf,
-        target: Target,
-        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
-    ) -> Result<Replayed, Error> {
-        let replay = self;
-        blocking(move || {
-            let reading = Watch {
-                progress: &|_, _| {},
-                cancel: &|| target.cancel.is_asked(),
-            };
-            find_decided(&*backup, &mut contents, std::slice::from_ref(&replay.topic), &reading)?;
+pub(crate) fn only(mut reports: Vec<Replayed>) -> Result<Replayed, Error> {
+    reports.pop().ok_or_else(|| Error::usage("no topic is named"))
+}
+
+/// `maps` is the folder for offset maps, unless a request names one.
+pub(crate) async fn run_each(
+    replays: Vec<Replay>,
+    backup: Arc<dyn Opened>,
+    mut contents: ClusterContents,
+    maps: PathBuf,
+    target: Target,
+    watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+) -> Result<Vec<Replayed>, Error> {
+    blocking(move || {
+        let reading = Watch {
+            progress: &|_, _| {},
+            cancel: &|| target.cancel.is_asked(),
+        };
+        find_decided(
+            &*backup,
+            &mut contents,
+            &Vec::from_iter(replays.iter().map(|one| one.topic.clone())),
+            &reading,
+        )?;
+        let topics = replays
+            .iter()
+            .map(|replay| replay.check(&contents))
+            .collect::<Result<Vec<_>, _>>()?;
+        let mut reports: Vec<Replayed> = vec![];
+        for (replay, topic) in replays.iter().zip(topics) {
+            if reports.last().is_some_and(|last| last.failure.is_some()) {
+                break;
+            }
+            watch(ReplayEvent::Topic(&replay.topic));
             let run = Replayer {
-                replay: &replay,
+                replay,
                 backup: &*backup,
                 contents: &contents,
-                topic: replay.check(&contents)?,
+                topic,
                 to: replay.target(),
                 target: &target,
                 watch: &watch,
                 now: Timestamp::now().as_millisecond(),
+                is_one_of_several: replays.len() > 1,
                 report: Replayed::default(),
             };
-            run.run(replay.maps.as_ref().unwrap_or(&maps))
-        })
-        .await
-    }
+            let ended = run
+                .run(replay.maps.as_ref().unwrap_or(&maps))
+                .map_err(|error| match &error.hint {
+                    Some(hint) if replays.len() > 1 && error.outcome == Outcome::Refused => {
+                        let hint = format!("leave out topic {}, and to replay it alone, {hint}", replay.topic);
+                        error.hint(hint)
+                    }
+                    _ => error,
+                });
+            match ended {
+                Ok(report) => reports.push(report),
+                Err(error) if reports.is_empty() => return Err(error),
+                // A refusal would say that nothing was touched.
+                Err(mut error) => {
+                    if error.outcome != Outcome::Interrupted {
+                        error.outcome = Outcome::Failed;
+                    }
+                    reports.push(Replayed {
+                        topic: replay.target().to_owned(),
+                        failure: Some(error),
+                        ..Replayed::default()
+                    });
+                }
+            }
+        }
+        Ok(reports)
+    })
+    .await
+}
 
+impl Replay {
     /// Checks what can be checked without a cluster. Returns the topic in the backup.
     ///
     /// # Errors

@@ -50,6 +50,9 @@ impl Replayer<'_> {
     /// The backup's settings of the topic, without a hold that was in force then.
     pub(super) fn original_settings(&self) -> Settings {
         let mut settings = self.topic.config.clone();
+        if self.backup.manifest().format == kbo_core::manifest::CAPTURE_FORMAT {
+            kbo_kafka::settings::portable::of_topic(&mut settings);
+        }
         let mut holds = self.backup.manifest().holds.iter();
         if let Some(hold) = holds.find(|hold| hold.topic == self.replay.topic) {
             settings.remove(RETENTION);
@@ -77,7 +80,7 @@ impl Replayer<'_> {
         match number(settings, RETENTION) {
             None if self.oldest().is_some() => {
                 let text = format!(
-                    "the principal lacks DESCRIBE_CONFIGS, so the {RETENTION} of topic {to} is unknown, and Kafka might delete the records at once"
+                    "the principal lacks DESCRIBE_CONFIGS or the brokers are older than 2.4, so the {RETENTION} of topic {to} is unknown, and Kafka might delete the records at once"
                 );
                 return refuse(text, RETENTION);
             }

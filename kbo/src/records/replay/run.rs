@@ -35,6 +35,8 @@ pub(super) struct Replayer<'a> {
     pub(super) watch: &'a (dyn Fn(ReplayEvent<'_>) + Sync),
     /// The beginning, in milliseconds since 1970.
     pub(super) now: i64,
+    /// Then a topic that an earlier run has completed is no reason to leave out the others.
+    pub(super) is_one_of_several: bool,
     pub(super) report: Replayed,
 }
 
@@ -102,8 +104,8 @@ impl Replayer<'_> {
         map.note(Line::Written(map.records()))
     }
 
-    /// Reports timestamps that are past the topic's present retention, or were changed.
-    fn judge(&mut self, Times { oldest, shifted }: Times, settings: &Settings) {
+    /// Reports timestamps that are past the topic's present retention.
+    fn judge(&mut self, Times { oldest }: Times, settings: &Settings) {
         let deletes = has_policy(settings, "delete");
         let retention = number(settings, RETENTION).filter(|time| deletes && *time >= 0);
         let kept_since = retention.map_or(i64::MIN, |time| self.now - time);
@@ -118,12 +120,6 @@ impl Replayer<'_> {
                 self.report.attention.push(text);
             }
         }
-        if shifted > 0 {
-            self.report.attention.push(format!(
-                "{} the timestamp 1 ms instead of 0, which librdkafka cannot write",
-                counted(shifted, "record has|records have")
-            ));
-        }
     }
 
     fn producer(&self, settings: &Settings) -> Result<Producer, Error> {
@@ -133,7 +129,7 @@ impl Replayer<'_> {
         let codec = self.topic.codecs().last().copied().unwrap_or(Codec::None);
         self.target
             .remote
-            .producer(self.to, codec, batch.max(1))
+            .producer(self.to, codec, batch.max(1) as usize)
             .map_err(of_kafka)
     }
 
@@ -157,7 +153,6 @@ impl Replayer<'_> {
             }
             times = times.and(Times {
                 oldest: record.timestamp,
-                shifted: u64::from(Producer::timestamp(record) != record.timestamp),
             });
             let to = match (self.replay.partitions, record.key) {
                 (None, _) => from,

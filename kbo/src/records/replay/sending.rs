@@ -17,10 +17,10 @@ use crate::Error;
 const UNDER_WAY: (usize, usize) = (32 << 20, 4 << 20);
 /// Bytes that are queued between two looks at what became of them.
 const UNWATCHED: usize = 256 << 10;
-/// rdkafka's own poll cannot wait for news: it always uses up its time limit.
+/// Time between two looks at what became of records, while there is no room for more.
 const POLL: Duration = Duration::from_millis(1);
-/// What librdkafka needs for a record, and for each of its headers, besides their content.
-const OVERHEAD: (usize, usize) = (400, 64);
+/// The memory of a record that is under way, and of each of its headers, besides their content.
+const OVERHEAD: (usize, usize) = (64, 10);
 /// Bytes that all partitions together read back at a time.
 const FETCHED: usize = 4 << 20;
 /// How far the map may be behind.
@@ -170,8 +170,7 @@ impl<'a> Sending<'a> {
                 .into_iter()
                 .try_for_each(|(old, offset)| self.map.add(old, (to, offset)));
         }
-        let number = lane.confirmed + lane.unconfirmed.len();
-        if let Err(error) = self.producer.send(to, record, number) {
+        if let Err(error) = self.producer.send(to, record) {
             // What came before it is written, so that the replay ends exactly here.
             self.drain()?;
             return Err(unwritten(old, topic, to, of_kafka(error)));
@@ -226,47 +225,42 @@ impl<'a> Sending<'a> {
         }
     }
 
+    fn note(
+        &mut self,
+        Delivery {
+            partition,
+            records,
+            offset,
+        }: Delivery,
+    ) -> Result<(), Error> {
+        let lane = &mut self.lanes[partition as usize];
+        let first = offset.map_err(of_kafka).and_then(|first| match first {
+            0.. => Ok(first),
+            _ => Err(Error::new(Outcome::Failed, "Kafka did not report its offset")),
+        });
+        let first = first.map_err(|error| unwritten(lane.unconfirmed[0].0, self.topic, partition, error))?;
+        for (offset, (old, size)) in (first..).zip(lane.unconfirmed.drain(..records)) {
+            self.map.add(old, (partition, offset))?;
+            lane.confirmed += 1;
+            lane.under_way -= size;
+            self.under_way -= size;
+        }
+        if lane.unconfirmed.is_empty() {
+            lane.unconfirmed.shrink_to_fit();
+        }
+        Ok(())
+    }
+
     /// Moves the records that Kafka has confirmed into the map.
     fn collect(&mut self) -> Result<(), Error> {
-        loop {
-            let deliveries = self.producer.deliveries();
-            if deliveries.is_empty() {
-                break;
-            }
-            for delivery in deliveries {
-                let to = delivery.partition;
-                let Some(lane) = self.lanes.get_mut(to as usize) else {
-                    continue;
-                };
-                let Some(&(old, size)) = lane.unconfirmed.front() else {
-                    continue;
-                };
-                let offset = confirmed(delivery, lane.confirmed).map_err(|error| unwritten(old, self.topic, to, error));
-                offset
-                    .and_then(|offset| self.map.add(old, (to, offset)))
-                    .inspect_err(|_| self.has_failed = true)?;
-                lane.unconfirmed.pop_front();
-                lane.confirmed += 1;
-                lane.under_way -= size;
-                self.under_way -= size;
-                if lane.unconfirmed.is_empty() {
-                    lane.unconfirmed.shrink_to_fit();
-                }
-            }
+        for delivery in self.producer.deliveries() {
+            self.note(delivery).inspect_err(|_| self.has_failed = true)?;
         }
         if self.saved.elapsed() >= SAVING {
             self.saved = Instant::now();
             self.map.save()?;
         }
         Ok(())
-    }
-}
-
-/// The offset of the record with this number, which is the next of its partition.
-fn confirmed(delivery: Delivery, number: usize) -> Result<i64, Error> {
-    match delivery.offset.map_err(of_kafka)? {
-        offset @ 0.. if delivery.number == number => Ok(offset),
-        _ => Err(Error::new(Outcome::Failed, "Kafka did not report its offset")),
     }
 }
 

@@ -86,7 +86,7 @@ impl Replayer<'_> {
         }
         if own.insert(TIMESTAMP_TYPE.to_owned(), "CreateTime".to_owned()).is_none() {
             self.warn(format!(
-                "the principal lacks DESCRIBE_CONFIGS, so the cluster's defaults are unknown: topic {to} gets {TIMESTAMP_TYPE}=CreateTime, and keeps it"
+                "the principal lacks DESCRIBE_CONFIGS or the brokers are older than 2.4, so the cluster's defaults are unknown: topic {to} gets {TIMESTAMP_TYPE}=CreateTime, and keeps it"
             ));
         }
         let mut assumed = own.clone();

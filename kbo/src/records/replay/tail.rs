@@ -9,7 +9,6 @@ use std::ops::Range;
 
 use kbo_core::run::report::Outcome;
 use kbo_kafka::files::records::Record;
-use kbo_kafka::remote::Producer;
 
 use super::map::Place;
 use crate::Error;
@@ -22,7 +21,13 @@ pub(super) type Fetched = (VecDeque<(i64, u64)>, i64);
 
 /// Equal for a record of the backup and its copy.
 pub(super) fn fingerprint(record: &Record<'_>) -> u64 {
-    let content = (Producer::timestamp(record), record.key, record.value, &record.headers);
+    // Up to 0.5, kbo wrote the time 0 as 1 ms.
+    let content = (
+        record.timestamp.map(|time| time.max(1)),
+        record.key,
+        record.value,
+        &record.headers,
+    );
     BuildHasherDefault::<DefaultHasher>::default().hash_one(content)
 }
 

@@ -3,15 +3,14 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use kbo_core::ports::endpoints::ClientEndpoints;
-use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion};
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::cancel::Cancel;
-use kbo_core::run::report::{Outcome, chain};
-use kbo_kafka::remote::{Producer, Remote, endpoints_at};
+use kbo_core::run::report::chain;
+use kbo_kafka::remote::Remote;
 use tokio::runtime::Handle;
 
-use super::{blocking, of_kafka};
+use super::blocking;
+use crate::access::brokers::{client_file, enter_by_file, enter_by_node};
 use crate::{Cluster, Error};
 
 /// A running cluster that has let kbo in as a client. This machine has to reach the addresses that its brokers advertise.
@@ -28,60 +27,45 @@ impl Target {
     /// # Errors
     /// Fails with the reason for each broker and listener if none can be used.
     pub async fn of(cluster: &Cluster) -> Result<Self, Error> {
-        Producer::check_built_in().map_err(of_kafka)?;
-        cluster.reaches_nodes()?;
-        let mut reasons = vec![];
-        let nodes = cluster.config().cluster.start_order();
-        for name in nodes.iter().filter(|node| node.role.is_broker()).map(|node| &node.name) {
-            let Some(node) = cluster.nodes().get(name) else {
-                continue;
-            };
-            let why = match cluster
-                .unless_interrupted(node.kafka(KafkaQuestion::ClientEndpoints))
-                .await?
-            {
-                Ok(KafkaAnswer::ClientEndpoints(endpoints)) if endpoints.cluster_id.is_some() => {
-                    let cancel = cluster.cancel().clone();
-                    match blocking(move || Self::enter(endpoints, cancel)).await {
-                        Err(error) if error.outcome != Outcome::Interrupted => error.message,
-                        ended => {
-                            let home = Some((cluster.clone(), Handle::current()));
-                            return ended.map(|target| Self { home, ..target });
-                        }
-                    }
-                }
-                Ok(_) => "its log dirs have no cluster id".to_owned(),
-                Err(error) => chain(&error),
-            };
-            reasons.push(format!("{name}: {why}"));
-        }
-        let text = format!(
-            "cannot connect to cluster {} as a client: {}",
-            cluster.name(),
-            reasons.join("; ")
-        );
-        Err(Error::new(Outcome::Failed, text)
-            .hint("the cluster has to run, and this machine has to reach one of its advertised.listeners; --bootstrap names other addresses"))
+        let cancel = cluster.cancel().clone();
+        let enter = move |endpoints| {
+            enter_by_node(endpoints, &cancel, |endpoint| {
+                Remote::enter(endpoint, cancel.clone()).map(|remote| (remote.cluster_id().to_owned(), remote))
+            })
+        };
+        Ok(Self {
+            remote: cluster.enter(enter).await?,
+            cancel: cluster.cancel().clone(),
+            home: Some((cluster.clone(), Handle::current())),
+        })
     }
 
-    /// The cluster at these addresses (`host:port`). `properties` is a file with the settings for TLS and SASL, such as Kafka's tools take
-    /// as `--command-config`.
+    /// The cluster at these addresses (`host:port`), or without any at those in `properties`. That is a client's file with the settings
+    /// for TLS and SASL, as Kafka's tools or kcat take it.
     ///
     /// # Errors
     /// Fails if the file cannot be used, or with the reason for each address.
     pub async fn at(bootstrap: Vec<String>, properties: Option<PathBuf>, cancel: Cancel) -> Result<Self, Error> {
-        Producer::check_built_in().map_err(of_kafka)?;
+        Self::with_tokens(bootstrap, properties, None, cancel).await
+    }
+
+    /// The same with a shell command that prints a token for OAUTHBEARER. It runs again before the token expires.
+    ///
+    /// # Errors
+    /// As for [`Self::at`].
+    pub async fn with_tokens(
+        bootstrap: Vec<String>,
+        properties: Option<PathBuf>,
+        command: Option<String>,
+        cancel: Cancel,
+    ) -> Result<Self, Error> {
         blocking(move || {
-            let listeners = endpoints_at(&bootstrap, properties.as_deref())
-                .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
-            let endpoints = ClientEndpoints {
-                cluster_id: None,
-                listeners: listeners.into_iter().map(Ok).collect(),
-            };
-            Self::enter(endpoints, cancel).map_err(|error| {
-                error
-                    .of("cannot connect to Kafka")
-                    .hint("check the address, and the settings for TLS and SASL in the file of --command-config")
+            let file = client_file(&bootstrap, properties.as_deref(), command.as_deref())?;
+            let remote = enter_by_file(&file, &cancel, |endpoint| Remote::enter(endpoint, cancel.clone()))?;
+            Ok(Self {
+                remote,
+                cancel,
+                home: None,
             })
         })
         .await
@@ -103,36 +87,5 @@ impl Target {
         noted
             .inspect_err(|error| tracing::warn!("the store cannot record the hold: {}", chain(error)))
             .is_ok()
-    }
-
-    fn enter(endpoints: ClientEndpoints, cancel: Cancel) -> Result<Self, Error> {
-        let mut reasons = vec![];
-        for listener in endpoints.listeners {
-            if cancel.is_asked() {
-                return Err(Error::new(
-                    Outcome::Interrupted,
-                    "interrupted before anything was touched",
-                ));
-            }
-            let entered = listener
-                .map_err(|error| error.message)
-                .and_then(|endpoint| Remote::enter(endpoint, cancel.clone()).map_err(|error| of_kafka(error).message));
-            match entered {
-                Ok(remote) if endpoints.cluster_id.as_ref().is_none_or(|id| id == remote.cluster_id()) => {
-                    return Ok(Self {
-                        remote,
-                        cancel,
-                        home: None,
-                    });
-                }
-                Ok(other) => reasons.push(format!(
-                    "from here, {} leads to another cluster, {}",
-                    other.address(),
-                    other.cluster_id()
-                )),
-                Err(why) => reasons.push(why),
-            }
-        }
-        Err(Error::new(Outcome::Failed, reasons.join("; ")))
     }
 }

@@ -149,10 +149,7 @@ fn a_sample_has_the_first_or_the_last_records_that_each_partition_can_still_have
 fn an_unfinished_replay_is_found_behind_a_complete_one_with_its_times() {
     let folder = tempfile::tempdir().unwrap();
     let maps = Maps::lock(folder.path(), "c", "t").unwrap();
-    let times = Times {
-        oldest: Some(0),
-        shifted: 2,
-    };
+    let times = Times { oldest: Some(0) };
     map_of(&maps, &[]).note(Line::Times(times)).unwrap();
     let of = |topic: &str, backup: &str| Selection {
         topic: topic.to_owned(),

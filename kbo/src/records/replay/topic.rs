@@ -42,7 +42,7 @@ impl Replayer<'_> {
                 self.has_settings(&settings, Some(&map))?;
                 begin(map, live, ends, settings)
             }
-            Some(map) if map.topic_id.is_some() && self.continues(&map) => self.resume(map, settings),
+            Some(map) if map.topic_id.is_some() && self.continues(&map)? => self.resume(map, settings),
             _ if self.replay.existing == Existing::Refuse => Err(refused(format!("topic {} exists already", self.to))
                 .hint("name a new topic with --to, or leave out --create")),
             earlier => {
@@ -87,9 +87,10 @@ impl Replayer<'_> {
     }
 
     /// Whether an earlier replay has left something to do. Groups can be asked for afterwards.
-    fn continues(&self, map: &Map) -> bool {
+    fn continues(&self, map: &Map) -> Result<bool, Error> {
         let groups = groups::committed(self.contents, self.replay);
-        !map.is_done || groups.keys().any(|group| !map.groups.contains(*group))
+        let is_left = !map.is_done || groups.keys().any(|group| !map.groups.contains(*group));
+        Ok(is_left || self.is_one_of_several && (map.records() == 0 || !self.logs()?.iter().all(Range::is_empty)))
     }
 
     /// Refuses to repeat the records of an interrupted replay because an option differs, or `latest` is another backup by now.

@@ -6,15 +6,16 @@ use kbo_core::config::{Config, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_sandbox::branch::{Hosts, Owners};
 
-use super::{BranchInfo, BranchList, Home, engine, failed};
+use super::{BranchInfo, BranchList, Home, failed};
 use crate::Error;
+use crate::sandboxes::engine;
 use crate::setup::config;
 use crate::setup::discovery::{Choice, enclosing_project, locate};
 
 /// The branches of one cluster on this machine's engine, or those of all clusters.
 #[derive(Debug, Clone)]
 pub struct Branches {
-    engine: String,
+    engine: Result<String, Error>,
     scope: Scope,
     /// The folder whose branches of files are meant too.
     files: Option<Home>,
@@ -33,7 +34,7 @@ impl Branches {
     /// Those of the cluster of a configuration, from its store. Those that kbo 0.4 has started are known only by the cluster's name.
     pub fn of(config: &Config) -> Self {
         Self {
-            engine: engine(Some(config)),
+            engine: engine::chosen(Some(config)),
             files: None,
             scope: Scope::Cluster(Home::of(config)),
         }
@@ -42,7 +43,7 @@ impl Branches {
     /// Those of all clusters and files.
     pub fn all() -> Self {
         Self {
-            engine: engine(None),
+            engine: engine::chosen(None),
             files: None,
             scope: Scope::All,
         }
@@ -60,7 +61,7 @@ impl Branches {
         // That includes a project whose broker kbo cannot back up.
         let has_no_cluster = of_clusters.as_ref().map_or_else(
             |_| config::is_absent(),
-            |found| matches!(found.scope, Scope::All) || found.engine != engine(None),
+            |found| matches!(found.scope, Scope::All) || found.engine != engine::chosen(None),
         );
         let of_files = Self {
             scope: Scope::Files,
@@ -68,7 +69,11 @@ impl Branches {
             ..Self::all()
         };
         // An engine on another machine may have the clusters of other people.
-        let is_shared = clear_tcp(&of_files.engine, false).is_err() && config::is_absent();
+        let is_shared = of_files
+            .engine
+            .as_ref()
+            .is_ok_and(|engine| clear_tcp(engine, false).is_err())
+            && config::is_absent();
         let has_had_files = of_clusters.as_ref().is_ok_and(|found| found.cluster().is_none())
             && files.as_ref().and_then(Home::mark).is_some_and(|mark| mark.exists());
         if has_had_files
@@ -178,7 +183,7 @@ impl Branches {
             Scope::Cluster(home) => Owners::These([owners, vec![home.owner().await?]].concat()),
             Scope::NewProject(_) | Scope::Files => Owners::These(owners),
         };
-        Ok((Hosts::connect(&self.engine).await.map_err(failed)?, owners))
+        Ok((Hosts::connect(&self.engine.clone()?).await.map_err(failed)?, owners))
     }
 }
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use image::{Image, Imaging};
-use kbo_core::config::{Access, Config, clear_tcp};
+use kbo_core::config::Config;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
@@ -24,7 +24,7 @@ pub use list::Branches;
 pub(crate) use template::Origin;
 use tokio::sync::Mutex;
 
-use super::drill::{DrillEvent, Watcher, local_engine};
+use super::drill::{DrillEvent, Watcher};
 use super::seed::{Capture, Captured};
 use crate::access::transports::blocking;
 use crate::error::{OrUsage, unless_interrupted};
@@ -262,26 +262,6 @@ fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), Error> {
             kbo_core::text::one_line(key)
         )))
     })
-}
-
-/// The engine at `DOCKER_HOST=tcp://`, or else that of this machine. A cluster's backups have its keys, so they cross the network only if
-/// there is no engine here, and only to one that its configuration trusts.
-fn engine(config: Option<&Config>) -> String {
-    let (local, named) = (local_engine(config), std::env::var("DOCKER_HOST").unwrap_or_default());
-    let has_local = std::path::Path::new(local.trim_start_matches("unix://")).exists();
-    let has_tls = std::env::var_os("DOCKER_TLS_VERIFY").is_some_and(|value| !value.is_empty());
-    let is_trusted = config.is_none_or(|config| {
-        let runs_nodes = config
-            .access
-            .values()
-            .any(|access| matches!(access, Access::Docker { host, .. } if *host == named));
-        clear_tcp(&named, runs_nodes && !has_local).is_ok()
-    });
-    if named.starts_with("tcp://") && is_trusted && !(has_tls && has_local) {
-        named
-    } else {
-        local
-    }
 }
 
 /// A cluster in its store, or the working folder for files. Branches are known by it.

@@ -12,13 +12,14 @@ use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::topics::StagedPartition;
 use kbo_sandbox::branch::{Host, Hosts, Network, Owner, Purpose};
 
-use super::{Home, LIVE, engine, failed};
+use super::{Home, LIVE, failed};
 use crate::access::program::Program;
 use crate::access::transports::blocking;
 use crate::error::unless_interrupted;
 use crate::runs::serving::named_holdings;
 use crate::sandboxes::drill::preflight::{image, refuse_tiered};
 use crate::sandboxes::drill::{DrillEvent, Watcher, stage_request};
+use crate::sandboxes::engine;
 use crate::sandboxes::seed::Seed;
 use crate::{Cancel, Cluster, Error, Outcome, Wanted};
 
@@ -82,7 +83,7 @@ impl Origin<'_> {
             ),
         };
         Ok(Site {
-            hosts: unless_interrupted(cancel, Hosts::connect(&engine(config)))
+            hosts: unless_interrupted(cancel, Hosts::connect(&engine::chosen(config)?))
                 .await?
                 .map_err(failed)?,
             owner: unless_interrupted(cancel, home.owner()).await??,

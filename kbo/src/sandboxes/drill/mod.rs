@@ -218,7 +218,10 @@ impl Cluster {
     async fn reach(&self, engine: &Engine, program: &Path) -> Result<(String, String, Option<Relay>), Error> {
         let socket = self.config().engine_socket.as_deref().unwrap_or(DOCKER_SOCKET);
         Ok(match engine {
-            Engine::Local => ("local".to_owned(), local_engine(Some(self.config())), None),
+            Engine::Local => match super::engine::chosen(Some(self.config()))? {
+                socket if socket.starts_with("unix://") => ("local".to_owned(), socket, None),
+                host => (host.clone(), host, None),
+            },
             Engine::At(host) => (host.clone(), host.clone(), None),
             Engine::Ssh(settings) => {
                 let mut settings = (**settings).clone();
@@ -385,24 +388,4 @@ pub(crate) fn failed(error: NodeError) -> Error {
     Error::new(outcome, &error.message)
         .maybe_hint(error.hint.clone())
         .caused_by(error)
-}
-
-/// The engine of this machine: that of `DOCKER_HOST`, or the one that runs the cluster, or the shell's.
-pub(crate) fn local_engine(config: Option<&kbo_core::config::Config>) -> String {
-    let of_nodes = config
-        .iter()
-        .flat_map(|config| config.access.values())
-        .filter_map(|access| match access {
-            kbo_core::config::Access::Docker { host, .. } => Some(host.clone()),
-            _ => None,
-        });
-    let mut hosts = std::env::var("DOCKER_HOST")
-        .into_iter()
-        .chain(of_nodes)
-        .chain(crate::setup::discovery::engines());
-    let is_here = |host: &String| {
-        host.strip_prefix("unix://")
-            .is_some_and(|path| Path::new(path).exists())
-    };
-    hosts.find(is_here).unwrap_or_else(|| format!("unix://{DOCKER_SOCKET}"))
 }

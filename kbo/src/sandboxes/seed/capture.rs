@@ -7,17 +7,21 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kbo_archive::store::capture::CaptureFile;
 use kbo_core::ids::BackupId;
+use kbo_core::ports::endpoints::{ClientEndpoint, ClientEndpoints};
 use kbo_core::ports::store::StoreError;
 use kbo_core::text::{counted, human};
-use kbo_kafka::remote::{ClusterReader, endpoints_at};
+use kbo_kafka::client::credentials::ClientFile;
+use kbo_kafka::remote::ClusterReader;
 use kbo_sandbox::branch::Adaptations;
 use serde::Serialize;
 
 use super::reading::{Halt, Reading};
 use super::selection::{Selection, await_topics};
-use crate::records::replay::blocking;
+use crate::access::brokers::{client_file, enter_by_file, enter_by_node};
+use crate::records::replay::{blocking, of_kafka};
 use crate::sandboxes::drill::DrillEvent;
-use crate::{Cancel, Error, Outcome};
+use crate::setup::discovery::{Choice, other_brokers};
+use crate::{Cancel, Cluster, Error, Outcome};
 
 /// How often a capture begins, if the cluster keeps deleting what the file has already.
 const ATTEMPTS: usize = 3;
@@ -27,12 +31,16 @@ const NO_TOPIC: &str = "Kafka shows no topic: it has none, or the principal may 
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Capture {
-    /// `HOST:PORT` of some brokers.
+    /// `HOST:PORT` of some brokers. Without any, those in `command_config` are used.
     pub bootstrap: Vec<String>,
-    /// Client properties with TLS and SASL, as Kafka's own tools take them.
+    /// Client properties with TLS and SASL, as Kafka's own tools or kcat take them.
     pub command_config: Option<PathBuf>,
-    /// Names, or regular expressions for whole names. Without any, all topics are taken but Kafka's own.
+    /// A shell command that prints a token for OAUTHBEARER. It runs again before the token expires.
+    pub token_command: Option<String>,
+    /// Names, or regular expressions for whole names. Without any, all topics are taken but those of Kafka and its vendor.
     pub topics: Vec<String>,
+    /// The same for topics that are left out.
+    pub excluded: Vec<String>,
     /// Each partition begins with its first record from this time on, unless it may be compacted.
     pub since: Option<Timestamp>,
     /// Each partition has only so many last offsets, unless it may be compacted.
@@ -47,6 +55,10 @@ pub struct Capture {
     pub cancel: Cancel,
     /// What kbo has changed in the source, if that is a branch.
     pub(crate) adaptations: Option<Adaptations>,
+    /// The file may be a pipe, so it is read once.
+    file: Option<ClientFile>,
+    /// The listener of a cluster that kbo has found.
+    found: Option<ClientEndpoint>,
 }
 
 /// A capture that is written.
@@ -75,7 +87,9 @@ impl Capture {
         Self {
             bootstrap: bootstrap.into_iter().map(Into::into).collect(),
             command_config: None,
+            token_command: None,
             topics: vec![],
+            excluded: vec![],
             since: None,
             last: None,
             rate: None,
@@ -83,6 +97,8 @@ impl Capture {
             connect_configs: false,
             cancel: Cancel::default(),
             adaptations: None,
+            file: None,
+            found: None,
         }
     }
 
@@ -110,6 +126,64 @@ impl Capture {
             Ok(())
         } else {
             self.connect().map(drop)
+        }
+    }
+
+    /// Reads `command_config`, and returns whether it or `bootstrap` names a broker. This blocks.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be used.
+    #[doc(hidden)]
+    pub fn names_brokers(&mut self) -> Result<bool, Error> {
+        Ok(!self.file.insert(self.client_file()?).brokers.is_empty())
+    }
+
+    /// Captures a cluster that kbo knows, at the address and with the login that its nodes tell. A `command_config` replaces that login.
+    ///
+    /// # Errors
+    /// Fails with the reason for each broker and listener if none can be used.
+    pub async fn of_cluster(mut self, cluster: &Cluster) -> Result<Self, Error> {
+        let this = self.clone();
+        let file = blocking(move || this.client_file()).await?;
+        let (has_login, cancel) = (
+            self.command_config.is_some() || self.token_command.is_some(),
+            self.cancel.clone(),
+        );
+        let find = move |mut endpoints: ClientEndpoints| {
+            if has_login {
+                endpoints.listeners = endpoints
+                    .addresses
+                    .iter()
+                    .map(|address| Ok(file.at(address.clone())))
+                    .collect();
+            }
+            enter_by_node(endpoints, &cancel, |endpoint| {
+                ClusterReader::enter(endpoint.clone(), cancel.clone())
+                    .map(|cluster| (cluster.cluster_id().to_owned(), endpoint))
+            })
+        };
+        self.found = Some(cluster.enter(find).await?);
+        Ok(self)
+    }
+
+    /// Captures the broker that a Compose project or a container has, if that is no node: a Redpanda, or a Kafka with ZooKeeper.
+    /// Returns whether there is one.
+    #[doc(hidden)]
+    pub async fn find_other_broker(&mut self, choice: &Choice) -> bool {
+        let addresses = other_brokers(choice).await;
+        let is_found = !addresses.is_empty();
+        self.file.get_or_insert_default().brokers = addresses;
+        is_found
+    }
+
+    fn client_file(&self) -> Result<ClientFile, Error> {
+        match &self.file {
+            Some(file) => Ok(file.clone()),
+            None => client_file(
+                &self.bootstrap,
+                self.command_config.as_deref(),
+                self.token_command.as_deref(),
+            ),
         }
     }
 
@@ -197,24 +271,10 @@ impl Capture {
     }
 
     fn connect(&self) -> Result<ClusterReader, Error> {
-        let endpoints = endpoints_at(&self.bootstrap, self.command_config.as_deref())
-            .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
-        let (mut reasons, mut hint) = (vec![], None);
-        for endpoint in endpoints {
-            match ClusterReader::enter(endpoint, self.cancel.clone()) {
-                Ok(cluster) => return Ok(cluster),
-                Err(_) if self.cancel.is_asked() => return Err(Error::new(Outcome::Interrupted, "interrupted")),
-                Err(error) => {
-                    reasons.push(error.message);
-                    hint = hint.or(error.hint);
-                }
-            }
+        let enter = |endpoint| ClusterReader::enter(endpoint, self.cancel.clone());
+        match &self.found {
+            Some(endpoint) => enter(endpoint.clone()).map_err(of_kafka),
+            None => enter_by_file(&self.client_file()?, &self.cancel, enter),
         }
-        Err(Error::new(
-            Outcome::Failed,
-            format!("cannot connect to Kafka: {}", reasons.join("; ")),
-        )
-        .hint("check the address, and the settings for TLS and SASL in the file of --command-config")
-        .maybe_hint(hint))
     }
 }

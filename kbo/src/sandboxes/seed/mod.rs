@@ -1,6 +1,7 @@
 //! Seed files: test data with their offsets in one file, which needs neither a kbo.toml nor a cluster.
 
 mod capture;
+mod mangled;
 mod moment;
 mod reading;
 mod selection;
@@ -22,13 +23,15 @@ use kbo_core::ids::BackupId;
 use kbo_core::manifest::CAPTURE_FORMAT;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress};
+pub use mangled::mangled;
+pub(crate) use selection::matching;
 
 use super::branch::{Branch, Branching, Image, Imaging, Origin};
 use super::drill::DrillEvent;
 use crate::access::program::Program;
 use crate::catalog::{Contents, VerifyMode, VerifyReport};
 use crate::error::OrUsage;
-use crate::records::replay::{Replay, ReplayEvent, Replayed, Target, blocking};
+use crate::records::replay::{Replay, ReplayEvent, Replayed, Target, blocking, only, run_each};
 use crate::{Cancel, Error};
 
 /// An exported backup or a [`Capture`], open where it lies.
@@ -50,11 +53,7 @@ impl Seed {
         let path = path.into();
         blocking(move || {
             kbo_disk::regular::open(&path).or_usage(|| format!("cannot open {}", path.display()))?;
-            let backup = OpenBackup::of_file(&path).map_err(|error| {
-                let is_pointer =
-                    kbo_disk::regular::read(&path, 1024).is_ok_and(|text| text.starts_with(b"version https://git-lfs"));
-                Error::from(error).maybe_hint(is_pointer.then_some("it is a pointer of Git LFS: run `git lfs pull`"))
-            })?;
+            let backup = OpenBackup::of_file(&path).map_err(|error| mangled(&path).unwrap_or_else(|| error.into()))?;
             Ok(Self::of(backup, Some(path)))
         })
         .await
@@ -228,11 +227,31 @@ impl Seed {
         target: Target,
         watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
     ) -> Result<Replayed, Error> {
-        let maps = replay.maps.clone().or_else(|| Some(state_folder()?.join("replays")));
+        only(
+            self.replay_each(self.contents().await?, vec![replay], target, watch)
+                .await?,
+        )
+    }
+
+    /// The same for several topics of these, its contents.
+    ///
+    /// # Errors
+    /// As for [`Cluster::replay_each`](crate::Cluster::replay_each).
+    #[doc(hidden)]
+    pub async fn replay_each(
+        &self,
+        Contents { backup, picture, .. }: Contents,
+        replays: Vec<Replay>,
+        target: Target,
+        watch: impl Fn(ReplayEvent<'_>) + Send + Sync + 'static,
+    ) -> Result<Vec<Replayed>, Error> {
+        let maps = replays
+            .first()
+            .and_then(|replay| replay.maps.clone())
+            .or_else(|| Some(state_folder()?.join("replays")));
         let maps =
             maps.ok_or_else(|| Error::usage("there is no folder for the offset map").hint("name one with --maps"))?;
-        let Contents { backup, picture, .. } = self.contents().await?;
-        replay.run(backup, picture, maps, target, watch).await
+        run_each(replays, backup, picture, maps, target, watch).await
     }
 
     pub(crate) fn path(&self) -> Option<&Path> {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::Committed;
 use kbo_kafka::remote::{Edge, Groups};
@@ -49,7 +49,7 @@ impl Selection<'_> {
         let transactions = self.await_markers(&names)?;
         // Before the ends, so that no group stands beyond one.
         let groups = match self.cluster.groups(|topic| self.topics.contains_key(topic)) {
-            Err(error) if error.kind == NodeErrorKind::Refused => {
+            Err(error) if error.kind == NodeErrorKind::Refused || error.cause == Some(Cause::UnsupportedRequest) => {
                 self.warn("all groups are left out", [error.message]);
                 Groups::default()
             }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use kbo_archive::topics::Tally;
-use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::text::one_line;
-use kbo_core::topics::{Committed, is_internal};
+use kbo_core::topics::{Committed, is_internal, is_of_a_vendor};
 use kbo_kafka::files::records::records_of;
 use kbo_kafka::remote::{Answer, ClusterReader, Edge, Part, ReadSoFar, Settings};
 use kbo_sandbox::branch::is_record_of_connect;
@@ -49,7 +49,7 @@ pub(super) struct Topic {
 /// the logs of the topics before it. It tells their offsets when it has.
 pub(super) fn await_topics(capture: &Capture, cluster: &mut ClusterReader) -> Result<(), Error> {
     for _ in 0..LISTS {
-        let topics = matching(&capture.topics, cluster.topics.keys()).unwrap_or_default();
+        let topics = chosen(capture, cluster, &BTreeSet::new()).unwrap_or_default();
         let names = topics.iter().flat_map(|topic| partitions_of(cluster, topic));
         if let Err(error) = cluster.offsets(&Vec::from_iter(names), Edge::End as i64)
             && cluster.take_vanished().is_none()
@@ -93,14 +93,30 @@ impl<'a> Selection<'a> {
             Ok(all) => selection.broker_settings = settings::of_brokers(all),
             Err(why) => tracing::debug!("cannot read the settings of the brokers: {why}"),
         }
-        let untold = settings::OF_BROKERS.split_whitespace().map(str::to_owned);
+        let untold = kbo_kafka::settings::portable::keys_of_brokers().map(str::to_owned);
         let untold = Vec::from_iter(untold.filter(|key| !selection.broker_settings.contains_key(key)));
         selection.warn(
             "the brokers do not tell these settings, as without DESCRIBE_CONFIGS on the cluster, so a branch has Kafka's defaults",
             untold,
         );
-        for name in &matching(&capture.topics, cluster.topics.keys().chain(&selection.vanished))? - &selection.vanished
-        {
+        let chosen = chosen(capture, cluster, &selection.vanished)?;
+        let all = BTreeSet::from_iter(cluster.topics.keys().chain(&selection.vanished).cloned());
+        let idle = capture
+            .excluded
+            .iter()
+            .filter(|pattern| matching("--exclude", pattern, &all).is_ok_and(|found| found.is_empty()));
+        selection.warn("no topic matches these patterns of --exclude", idle.cloned());
+        if capture.topics.is_empty() {
+            let of_vendor = cluster
+                .topics
+                .keys()
+                .filter(|name| is_of_vendor(cluster, name) && !is_internal(name));
+            selection.warn(
+                "these topics are the vendor's own, and are left out unless you name them with --topic",
+                of_vendor.cloned(),
+            );
+        }
+        for name in &chosen - &selection.vanished {
             let added = selection.add_topic(&name);
             selection.unless_vanished(added)?;
         }
@@ -139,6 +155,13 @@ impl<'a> Selection<'a> {
 
     fn add_topic(&mut self, name: &str) -> Result<(), NodeError> {
         let (mut own, mut effective) = match self.cluster.settings(name) {
+            Err(error) if error.cause == Some(Cause::UnsupportedRequest) => {
+                self.warn(
+                    "the brokers do not tell the settings of these topics, which get Kafka's defaults",
+                    [name.to_owned()],
+                );
+                Default::default()
+            }
             Err(error) if error.kind == NodeErrorKind::Refused => {
                 self.warn(
                     "the principal lacks DESCRIBE_CONFIGS on these topics, which get Kafka's default settings",
@@ -234,31 +257,33 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// The topics that the patterns mean. The name of a topic means only that one, although its dots would match anything.
-fn matching<'a>(patterns: &[String], all: impl Iterator<Item = &'a String>) -> Result<BTreeSet<String>, Error> {
-    let all = BTreeSet::from_iter(all.filter(|name| !is_internal(name)).cloned());
+fn is_of_vendor(cluster: &ClusterReader, name: &str) -> bool {
+    is_of_a_vendor(name) || name != "_schemas" && cluster.topics.get(name).is_some_and(|topic| topic.is_internal)
+}
+
+/// The topics that a capture means, among those that the cluster has or had.
+fn chosen(capture: &Capture, cluster: &ClusterReader, vanished: &BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+    let all = cluster.topics.keys().chain(vanished);
+    let all = all.filter(|name| !is_internal(name) && (!is_of_vendor(cluster, name) || capture.topics.contains(name)));
+    choose(&capture.topics, &capture.excluded, all.cloned().collect())
+}
+
+fn choose(patterns: &[String], excluded: &[String], all: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
     let mut chosen = if patterns.is_empty() {
         all.clone()
     } else {
         BTreeSet::new()
     };
     for pattern in patterns {
-        let expression = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| {
-            Error::usage(format!("--topic {pattern:?} is no regular expression: {error}"))
-                .hint("`.*` stands for any text, as in 'orders.*'")
-        })?;
-        let found = Vec::from_iter(all.iter().filter(|name| {
-            if all.contains(pattern) {
-                *name == pattern
-            } else {
-                expression.is_match(name)
-            }
-        }));
+        let found = matching("--topic", pattern, &all)?;
         if found.is_empty() {
             return Err(Error::usage(format!("no topic that the principal may describe matches {pattern:?}"))
-                .hint("give a name, or a regular expression for whole names, such as 'orders.*'; Kafka's own topics cannot be captured"));
+                .hint("give a name, or a regular expression for whole names, such as 'orders.*'; Kafka's own topics cannot be captured, and a vendor's only by their names"));
         }
-        chosen.extend(found.into_iter().cloned());
+        chosen.extend(found);
+    }
+    for pattern in excluded {
+        chosen = &chosen - &matching("--exclude", pattern, &all)?;
     }
     // The names become folders.
     match chosen
@@ -269,23 +294,40 @@ fn matching<'a>(patterns: &[String], all: impl Iterator<Item = &'a String>) -> R
             Outcome::Refused,
             format!("Apache's Kafka has no topics with names like {name:?}"),
         )
-        .hint("choose the others with --topic")),
+        .hint("leave it out with --exclude")),
         None => Ok(chosen),
     }
 }
 
+/// The topics that a pattern means. The name of a topic means only that one, although its dots would match anything.
+pub(crate) fn matching(option: &str, pattern: &str, all: &BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+    if let Some(name) = all.get(pattern) {
+        return Ok([name.clone()].into());
+    }
+    let expression = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| {
+        Error::usage(format!("{option} {pattern:?} is no regular expression: {error}"))
+            .hint("`.*` stands for any text, as in 'orders.*'")
+    })?;
+    Ok(all.iter().filter(|name| expression.is_match(name)).cloned().collect())
+}
+
 #[test]
 fn a_pattern_matches_whole_names_and_a_name_only_itself() {
-    let all = ["a.b", "a-b", "a.b.c", "__consumer_offsets"].map(str::to_owned);
-    let chosen =
-        |pattern: &str| matching(&[pattern.to_owned()], all.iter()).map(|names| Vec::from_iter(names).join(" "));
+    let all = BTreeSet::from(["a.b", "a-b", "a.b.c"].map(str::to_owned));
+    let chosen = |pattern: &str, excluded: &str| {
+        choose(&[pattern.to_owned()], &[excluded.to_owned()], all.clone()).map(|names| Vec::from_iter(names).join(" "))
+    };
     assert_eq!(
-        ["a.b", "a.b|x", ".*"].map(|pattern| chosen(pattern).unwrap()),
+        ["a.b", "a.b|x", ".*"].map(|pattern| chosen(pattern, "x").unwrap()),
         ["a.b", "a-b a.b", "a-b a.b a.b.c"]
     );
+    assert_eq!(
+        ["a.b", "a..*c"].map(|excluded| chosen(".*", excluded).unwrap()),
+        ["a-b a.b.c", "a-b a.b"]
+    );
     assert!(
-        ["a", "*", "__consumer_offsets"]
+        [("a", "x"), ("*", "x"), ("a.b", "*")]
             .iter()
-            .all(|pattern| chosen(pattern).is_err())
+            .all(|(pattern, excluded)| chosen(pattern, excluded).is_err())
     );
 }

@@ -1,14 +1,7 @@
 //! The settings of a capture's brokers and topics. Its source may have some that Apache's Kafka does not know, or does not start with.
 
 use kbo_kafka::remote::Settings;
-use kbo_sandbox::branch::objection;
-
-/// Those of Kafka 4, without tiered storage and throttles.
-const PORTABLE: &str = "cleanup.policy compression.gzip.level compression.lz4.level compression.type compression.zstd.level \
-    delete.retention.ms file.delete.delay.ms flush.messages flush.ms index.interval.bytes max.compaction.lag.ms max.message.bytes \
-    message.timestamp.after.max.ms message.timestamp.before.max.ms message.timestamp.type min.cleanable.dirty.ratio min.compaction.lag.ms \
-    min.insync.replicas preallocate retention.bytes retention.ms segment.bytes segment.index.bytes segment.jitter.ms segment.ms \
-    unclean.leader.election.enable";
+use kbo_kafka::settings::portable;
 
 /// Kafka's defaults for what clients notice. Where the source's brokers have others, those become the topic's own.
 const NOTICED: [(&str, &str); 6] = [
@@ -23,13 +16,7 @@ const NOTICED: [(&str, &str); 6] = [
 /// Kafka 4 has lowered this default. A capture that has the brokers' settings need not give it to each topic.
 const AHEAD: (&str, &str) = ("message.timestamp.after.max.ms", "3600000");
 
-/// The settings of brokers that clients notice.
-pub(super) const OF_BROKERS: &str = "auto.create.topics.enable compression.type delete.topic.enable fetch.max.bytes \
-    group.max.session.timeout.ms group.max.size group.min.session.timeout.ms log.cleanup.policy log.message.timestamp.after.max.ms \
-    log.message.timestamp.before.max.ms log.message.timestamp.type message.max.bytes num.partitions offset.metadata.max.bytes \
-    socket.request.max.bytes transaction.max.timeout.ms";
-
-/// Picks those from all settings of a broker.
+/// Picks the settings that clients notice from all of a broker.
 pub(super) fn of_brokers(mut all: Settings) -> Settings {
     // Before Kafka 3.6 there was one limit for both directions, and until 4.0 it counts unless these are set.
     if let Some(both) = all.remove("log.message.timestamp.difference.max.ms") {
@@ -40,12 +27,9 @@ pub(super) fn of_brokers(mut all: Settings) -> Settings {
             }
         }
     }
-    all.retain(|key, value| OF_BROKERS.split_whitespace().any(|known| known == key) && objection(key, value).is_none());
+    portable::of_broker(&mut all);
     all
 }
-
-/// Kafka 4 takes no smaller segments.
-const SMALLEST_SEGMENT: i32 = 1 << 20;
 
 /// The settings for the file, and the keys of those that are left out.
 pub(super) fn portable(mut own: Settings, effective: &Settings, lacks_brokers: bool) -> (Settings, Vec<String>) {
@@ -57,11 +41,7 @@ pub(super) fn portable(mut own: Settings, effective: &Settings, lacks_brokers: b
                 .map(|value| (key.to_owned(), value.clone())),
         );
     }
-    let left_out = own.extract_if(.., |key, value| {
-        !PORTABLE.split_whitespace().any(|known| known == key)
-            || key == "segment.bytes" && !value.parse().is_ok_and(|bytes: i32| bytes >= SMALLEST_SEGMENT)
-    });
-    let left_out = left_out.map(|(key, _)| key).collect();
+    let left_out = portable::of_topic(&mut own);
     (own, left_out)
 }
 

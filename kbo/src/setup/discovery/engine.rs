@@ -20,6 +20,17 @@ const FOLDER: &str = "com.docker.compose.project.working_dir";
 
 /// The engine that the user's shell names, or else those that listen on this machine. The list is never empty.
 pub(crate) fn addresses() -> Vec<String> {
+    if let Some(named) = named() {
+        return vec![named];
+    }
+    match survey::listening() {
+        none if none.is_empty() => vec![LOCAL_ENGINE.to_owned()],
+        sockets => sockets.iter().map(|socket| format!("unix://{socket}")).collect(),
+    }
+}
+
+/// The engine that the user's shell names.
+pub(crate) fn named() -> Option<String> {
     let mut set = ["KBO_DOCKER_HOST", "DOCKER_HOST"].into_iter().flat_map(std::env::var);
     // Podman's variable may also name a login, whose socket `podman machine` forwards.
     let of_podman = || {
@@ -27,13 +38,7 @@ pub(crate) fn addresses() -> Vec<String> {
             .ok()
             .filter(|host| !host.starts_with("ssh:") && !host.is_empty())
     };
-    if let Some(named) = set.find(|host| !host.is_empty()).or_else(of_context).or_else(of_podman) {
-        return vec![named];
-    }
-    match survey::listening() {
-        none if none.is_empty() => vec![LOCAL_ENGINE.to_owned()],
-        sockets => sockets.iter().map(|socket| format!("unix://{socket}")).collect(),
-    }
+    set.find(|host| !host.is_empty()).or_else(of_context).or_else(of_podman)
 }
 
 /// The engine of Docker's current context. The default context has no file.
@@ -193,6 +198,34 @@ impl Engine {
         }
         let survey = self.survey(|placed| is_meant(&choice, placed)).await;
         survey.map(|survey| survey.ignored).unwrap_or_default()
+    }
+
+    /// The published addresses of the brokers of a choice that are no nodes, the likeliest first.
+    pub(super) async fn other_brokers(&self, choice: &Choice) -> Vec<String> {
+        let ignored = self.ignored(choice).await;
+        let brokers = ignored
+            .iter()
+            .filter(|left| left.broker.is_some())
+            .filter_map(|left| self.named(&left.container));
+        let brokers = Vec::from_iter(brokers);
+        // Brokers outside of one project may be different clusters.
+        if brokers
+            .windows(2)
+            .any(|two| two[0].project.is_none() || two[0].project != two[1].project)
+        {
+            return vec![];
+        }
+        let mut ports = Vec::from_iter(brokers.iter().flat_map(|placed| &placed.published));
+        // Brokers also publish JMX and HTTP, and their own ports are 9092 or derived from it.
+        ports.sort_by_key(|(inside, _)| !(9090..=9099).contains(&(inside % 10_000)));
+        let machine = self
+            .host
+            .strip_prefix("tcp://")
+            .and_then(|address| address.rsplit_once(':'));
+        ports
+            .iter()
+            .map(|(_, port)| format!("{}:{port}", machine.map_or("localhost", |(name, _)| name)))
+            .collect()
     }
 
     /// The error if one of them is a broker with which kbo does not work.

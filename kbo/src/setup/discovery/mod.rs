@@ -21,7 +21,7 @@ pub(crate) use dependencies::compose_hooks;
 pub(crate) use draft::{DiscoveredCompanion, DiscoveredNode, Drafting, Site, absolute};
 pub(crate) use enclosing::enclosing_project;
 use engine::Engine;
-pub(crate) use engine::addresses as engines;
+pub(crate) use engine::{addresses as engines, named as named_engine};
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use kbo_core::config::{Access, Config};
@@ -235,6 +235,16 @@ pub async fn find(choice: &Choice) -> Result<Option<Found>, Error> {
             Err(_) => Ok(None),
         },
         found => Ok(found),
+    }
+}
+
+/// Where clients may reach the brokers of a choice with which kbo does not work otherwise.
+pub(crate) async fn other_brokers(choice: &Choice) -> Vec<String> {
+    let is_configured = matches!(choice, Choice::File(_) | Choice::Namespace(_))
+        || *choice == Choice::Here && config::is_anywhere(None);
+    match Engine::of(choice).await {
+        Ok(engine) if !is_configured => engine.other_brokers(choice).await,
+        _ => vec![],
     }
 }
 

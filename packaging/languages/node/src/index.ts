@@ -52,7 +52,7 @@ export async function branch(seed?: string | URL, { options = [], cwd }: BranchS
   const source = typeof seed === "object" ? fileURLToPath(seed) : (seed ?? "--empty");
   const command = ["branch", source, "--quiet", ...options, "--", "/bin/sh", "-c", HOLD];
   // In a session of its own, kbo can still clear up when the test run is killed with its whole group.
-  const child = spawn(join(__dirname, "../bin/kbo"), command, { cwd, detached: true });
+  const child = spawn(join(__dirname, "../bin/kbo.bin"), command, { cwd, detached: true });
   const handles = [child, child.stdout as Socket, child.stderr as Socket];
   const messages: string[] = [];
   const newMessages = (): string => messages.splice(0).join("");

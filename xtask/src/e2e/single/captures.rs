@@ -2,8 +2,11 @@
 
 mod contents;
 mod likeness;
+mod logins;
+mod oidc;
 mod slow;
 mod sources;
+mod versions;
 
 use std::fs;
 use std::ops::Range;
@@ -26,6 +29,11 @@ pub(super) const CASES: &[Case] = &[
     Case::new("captures_serve_their_source_without_a_configuration", everyday).step_of(RESTORES),
     Case::new("captures_of_three_secured_brokers_follow_the_leader", sources::secured).long(),
     Case::new("captures_of_kafka_3_9_with_zookeeper", sources::with_zookeeper).long(),
+    Case::new("captures_log_in_as_kafkas_tools_and_kcat_do", logins::alike).long(),
+    Case::new("captures_and_backups_behind_oidc", oidc::only).long(),
+    Case::new("captures_of_kafka_1_0", |scene| versions::old(scene, "1.0.2")).long(),
+    Case::new("captures_of_kafka_2_3", |scene| versions::old(scene, "2.3.1")).long(),
+    Case::new("captures_of_stand_ins_for_other_brokers", versions::vendors).long(),
     Case::new("captures_that_do_not_finish_leave_the_old_file", slow::unfinished).long(),
     Case::new("captures_begin_later_if_records_are_deleted", slow::overtaken).long(),
     Case::new("captures_since_a_time_keep_compacted_topics_whole", since).long(),
@@ -48,6 +56,8 @@ struct Checkout {
     /// The brokers to capture.
     source: String,
     client: Served,
+    /// The client's properties for the source.
+    login: Option<String>,
 }
 
 impl Checkout {
@@ -63,6 +73,7 @@ impl Checkout {
         Ok(Self {
             kbo: scene.kbo.unconfigured(&folder, &scene.dir.join("home"))?,
             client: Machine::client(source.clone(), replicas)?,
+            login: None,
             folder,
             source,
         })
@@ -92,7 +103,8 @@ impl Checkout {
 
     /// Runs a subcommand of the lab's client on the source.
     fn ask(&mut self, line: &str) -> Result<Value> {
-        self.client.run(&Vec::from_iter(line.split(' ')))
+        let login = self.login.iter().flat_map(|file| ["--properties", file]);
+        self.client.run(&Vec::from_iter(line.split(' ').chain(login)))
     }
 
     fn write(&mut self, lines: &[&str]) -> Result<()> {
@@ -226,6 +238,14 @@ fn everyday(scene: &mut Scene) -> Result<()> {
         !here.expect(0, "verify last.tar")?.tells("hidden"),
         "last.tar has hidden records"
     );
+
+    here.capture(0, "--topic shop.* --exclude shop.(pay|key).* some.tar")?
+        .says("2 topics")?;
+    here.write(&["delete --topic shop.orders", "delete --topic shop.empty"])?;
+    let replay = format!("replay some.tar --all-topics --bootstrap {}", here.source);
+    here.expect(0, &format!("{replay} --exclude shop.e.*"))?
+        .says("493 records replayed into 1 topic")?;
+    here.expect(0, &replay)?.says("493 records replayed into 2 topics")?;
 
     let kcat = "timeout 60 kcat -q -b $KAFKA_BOOTSTRAP_SERVERS -t customers";
     let (write, read) = (format!("echo alice | {kcat} -P"), format!("{kcat} -Ce"));

@@ -48,7 +48,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("field_an_anonymous_volume_is_warned_of_and_kept", anonymous_volume).long(),
     Case::new("field_an_unused_directory_is_refused", unused_dir).long(),
     Case::new("field_what_was_not_compared_is_not_judged", unjudged).long(),
-    Case::new("field_a_kafka_with_only_oauthbearer_is_not_stopped", only_oauth).long(),
+    Case::new("field_a_kafka_with_only_oauthbearer_lends_its_login", only_oauth).long(),
     Case::new(
         "field_a_services_data_are_backed_up_until_they_are_dropped",
         dropped_data,
@@ -459,16 +459,17 @@ fn unjudged(scene: &mut Scene) -> Result<()> {
 
 fn only_oauth(scene: &mut Scene) -> Result<()> {
     let mut project = Project::filled(scene, Image::APACHE, &[VOLUME])?;
-    project.backs_up(INSTANT)?;
+    let records = project.backs_up(INSTANT)?;
     project.change(ONLY_OAUTH)?;
     project.up()?;
-    let started = project.state("StartedAt")?;
-    for command in [RESTORE, &["backup"], &["restart"]] {
-        let refused = project.kbo.expect(3, command)?.says("OAUTHBEARER")?;
-        ensure!(!refused.tells("sasl_password_file"), "the hint asks for a password");
-    }
-    ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
-    Ok(())
+    let login = "security.protocol=sasl_plaintext sasl.mechanism=OAUTHBEARER enable.sasl.oauthbearer.unsecure.jwt=true sasl.oauthbearer.config=principal=a";
+    project.client = login.split(' ').map(|setting| format!("-X{setting}")).collect();
+    project.restores(RESTORE, &records)?;
+    project
+        .kbo
+        .expect(0, &["capture", "seed.tar"])?
+        .says("1 topic")
+        .map(drop)
 }
 
 fn just_started(scene: &mut Scene) -> Result<()> {

@@ -171,7 +171,8 @@ pub(super) fn with_zookeeper(scene: &mut Scene) -> Result<()> {
         .expect(2, &["backup"])?
         .says("runs with ZooKeeper")?
         .says("kbo capture")?;
-    here.capture(0, "seed.tar")?;
+    let seed = here.folder.join("seed.tar");
+    project.kbo.expect(0, &["capture", &seed.to_string_lossy()])?;
     here.has_offsets("seed.tar", "old", 7..300)?;
     here.ask("release")?;
     let digest = here.ask("digest")?;
