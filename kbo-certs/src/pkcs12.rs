@@ -13,8 +13,7 @@ use p12_keystore::{
     CertificateBag, EncryptionAlgorithm, KeyStore, KeyStoreEntry, MacAlgorithm, Pkcs12Archive, PrivateKeyChain,
 };
 
-use crate::store::rules;
-use crate::store::{Certificate, Content, Entry, PrivateKey, Store, StoreError};
+use crate::store::{Certificate, Content, Entry, PrivateKey, Store, StoreError, rules};
 
 /// Maximum size of a store in bytes. It limits the work that a malicious store can cause.
 const LARGEST: usize = 4 << 20;
@@ -56,6 +55,18 @@ impl Pkcs12 {
     /// # Errors
     /// Fails if the password is wrong or the bytes are not a PKCS12 store.
     pub fn read(bytes: &[u8], password: &Secret) -> Result<Store, StoreError> {
+        Self::decode(bytes, password, true)
+    }
+
+    /// Reads a store that has neither a password nor a checksum, as Java's own `cacerts`.
+    ///
+    /// # Errors
+    /// As for [`Self::read`].
+    pub fn read_unprotected(bytes: &[u8]) -> Result<Store, StoreError> {
+        Self::decode(bytes, &Secret::new(""), false)
+    }
+
+    fn decode(bytes: &[u8], password: &Secret, needs_checksum: bool) -> Result<Store, StoreError> {
         if bytes.len() > LARGEST {
             return Err(malformed(format!("the store is larger than {LARGEST} bytes")));
         }
@@ -63,7 +74,7 @@ impl Pkcs12 {
             let what = "a password with a character beyond U+FFFF in PKCS12";
             return Err(StoreError::Unsupported(what.to_owned()));
         }
-        shape::look(bytes)?;
+        shape::look(bytes, needs_checksum)?;
         let archive = Pkcs12Archive::from_pkcs12(bytes, password.expose()).map_err(|error| meaning(&error))?;
         if archive.keys.len() > MOST_KEYS {
             return Err(StoreError::Unsupported(format!(

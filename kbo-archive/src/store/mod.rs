@@ -75,7 +75,9 @@ pub use process::{ProcessStore, Services, StoreProgram, serve};
 pub use select::{PassedOver, SelectError, Selected, Selector, Wanted, Why, mentions, select};
 pub use served::{Pruned, Served, ServedWriter};
 pub use thread::on_thread;
-pub use transfer::{Receiver, Transfer, export, export_to_file, import, recode_into, recode_with_list, unpack};
+pub use transfer::{
+    Receiver, Transfer, export, export_to_file, import, mangled, recode_into, recode_with_list, unpack,
+};
 pub use verify::{ArchiveSource, verify_backup, verify_deep, verify_held};
 pub use verify_store::verify_store;
 

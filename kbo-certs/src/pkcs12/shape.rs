@@ -15,21 +15,21 @@ const SCRYPT: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.11591
 /// Maximum number of iterations in the whole store, which take a few seconds. keytool uses 10,000 per part.
 const MOST_ITERATIONS: u64 = 10_000_000;
 
-/// Checks that the store has a checksum and does not require too much work.
+/// Checks that the store has a checksum if it needs one, and does not require too much work.
 ///
 /// # Errors
 /// Fails if the bytes are not DER with three parts, if there are too many iterations in total, or if scrypt is used.
 /// scrypt also takes memory, and neither Java nor OpenSSL creates such stores.
-pub(super) fn look(bytes: &[u8]) -> Result<(), StoreError> {
+pub(super) fn look(bytes: &[u8], needs_checksum: bool) -> Result<(), StoreError> {
     let outer = items(bytes).map_err(|error| malformed(error.to_string()))?;
     let &[pfx] = &outer[..] else {
         return Err(malformed("more than one value"));
     };
     let parts = items(pfx.value()).map_err(|error| malformed(error.to_string()))?;
     match parts[..] {
-        [_, content, mac, ..] => {
+        [_, content, ref mac @ ..] if !mac.is_empty() || !needs_checksum => {
             // DigestInfo, salt, iterations (1 if omitted).
-            let mac = nth(mac, 2).map_or(1, number);
+            let mac = mac.first().and_then(|mac| nth(*mac, 2)).map_or(1, number);
             let sum = mac.saturating_add(of_content(content)?);
             if sum > MOST_ITERATIONS {
                 return Err(malformed(format!(
@@ -140,8 +140,9 @@ pub(super) fn time(id: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use der::Decode;
+
+    use super::*;
 
     fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();

@@ -83,6 +83,8 @@ pub enum Cause {
     UnsupportedMechanism,
     /// Kafka's listener wants a password or a certificate, and kbo has none.
     NoCredentials,
+    /// kbo gets no token for OAUTHBEARER, or one that Kafka refuses.
+    NoValidToken,
     /// The broker lacks a request, or has it only in versions that kbo lacks.
     UnsupportedRequest,
     /// The SSH server has rejected the login.

@@ -15,7 +15,7 @@ pub(crate) fn refuse_blind_restart(plan: &Plan, cluster: &Cluster, findings: &mu
         // Restored configuration directories may have the credentials.
         let gets_config = |node: &NodeName| plan.swapped_datasets(node).contains(&Dataset::Config);
         let is_final = |finding: &&mut Finding| match finding.kind {
-            FindingKind::UnsupportedMechanism => true,
+            FindingKind::UnsupportedMechanism | FindingKind::NoValidToken => true,
             FindingKind::NoCredentials => !finding.node.as_ref().is_some_and(gets_config),
             _ => false,
         };
@@ -82,6 +82,7 @@ impl Judge<'_> {
             finding.kind = match error.cause {
                 Some(Cause::UnsupportedMechanism) => FindingKind::UnsupportedMechanism,
                 Some(Cause::NoCredentials) => FindingKind::NoCredentials,
+                Some(Cause::NoValidToken) => FindingKind::NoValidToken,
                 _ => FindingKind::Other,
             };
         }

@@ -41,6 +41,8 @@ pub enum FindingKind {
     UnsupportedMechanism,
     /// kbo has no credentials for the node's Kafka.
     NoCredentials,
+    /// kbo gets no token for a listener, or one that Kafka refuses.
+    NoValidToken,
     /// It speaks against an instant backup, and not against a cold one.
     NoFreeze,
     /// A stop could lose records that producers write meanwhile.

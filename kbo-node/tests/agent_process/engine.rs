@@ -112,9 +112,40 @@ impl Runtime for FileEngine {
     }
 
     fn containers(&self) -> Result<&dyn ContainerEngine, NodeError> {
-        Err(NodeError::new(
-            NodeErrorKind::Engine,
-            "its only container cannot be changed",
-        ))
+        Ok(self)
+    }
+}
+
+fn unchangeable<T>() -> Result<T, NodeError> {
+    Err(NodeError::new(
+        NodeErrorKind::Engine,
+        "its only container cannot be changed",
+    ))
+}
+
+#[async_trait]
+impl ContainerEngine for FileEngine {
+    async fn image(&self, _image: &str) -> Result<Option<serde_json::Value>, NodeError> {
+        Ok(None)
+    }
+
+    async fn pull(&self, _image: &str) -> Result<(), NodeError> {
+        unchangeable()
+    }
+
+    async fn create(&self, _container: &str, _body: &serde_json::Value) -> Result<(), NodeError> {
+        unchangeable()
+    }
+
+    async fn rename(&self, _from: &str, _to: &str) -> Result<(), NodeError> {
+        unchangeable()
+    }
+
+    async fn remove(&self, _container: &str) -> Result<(), NodeError> {
+        unchangeable()
+    }
+
+    async fn run_once(&self, _container: &str, _body: &serde_json::Value) -> Result<(i64, String), NodeError> {
+        unchangeable()
     }
 }

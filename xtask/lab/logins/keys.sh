@@ -23,7 +23,7 @@ printf %s 'b\o=b #1' >bob.password
 modules=org.apache.kafka.common.security
 cat >broker.jaas <<END
 KafkaServer {
-  $modules.plain.PlainLoginModule required user_alice="a/b+c=";
+  $modules.plain.PlainLoginModule required user_alice="a/b+c=" user_bob="b\\\\o=b #1";
   $modules.scram.ScramLoginModule required;
 };
 KafkaClient { $modules.plain.PlainLoginModule required username="alice" password="a/b+c="; };

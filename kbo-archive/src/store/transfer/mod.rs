@@ -8,6 +8,7 @@ mod aside;
 mod export;
 mod hand;
 mod import;
+mod mangled;
 mod recode;
 mod unpack;
 
@@ -23,6 +24,7 @@ use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::{Pin, StoreError};
 use kbo_core::ports::stream::StreamError;
 use kbo_core::run::cancel::Cancel;
+pub use mangled::mangled;
 pub use recode::{recode_into, recode_with_list};
 pub(super) use unpack::locate;
 pub use unpack::{Receiver, unpack};

@@ -45,7 +45,8 @@ pub(super) fn of_node(source: &Source, jaas: &Jaas, prefix: &str) -> Result<Opti
         other => other,
     };
     Ok(tokens.map(|tokens| Sasl {
-        in_clear: false,
+        // Anybody can write an unsigned token.
+        in_clear: matches!(tokens, TokenSource::Unsecured(_)),
         ..Sasl::of_tokens(tokens, extensions(jaas))
     }))
 }

@@ -32,7 +32,7 @@ pub(super) fn trusted(source: &Source) -> Result<Option<String>, NodeError> {
                 .collect(),
             // Java's own `cacerts` has no password, and Java then ignores one that is given.
             kind => open(kind, &bytes, password.as_ref(), None)
-                .or_else(|why| open(kind, &bytes, Some(&Secret::new("")), None).map_err(|_| why))
+                .or_else(|why| Pkcs12::read_unprotected(&bytes).map_err(|_| why))
                 .map_err(|why| unusable(source, LOCATION, &path, &why, hint))?
                 .entries
                 .into_iter()

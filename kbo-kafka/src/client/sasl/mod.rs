@@ -130,7 +130,10 @@ fn converse(connection: &mut Connection, mechanism: Mechanism, user: &str, passw
 
 /// The broker answers a good token with nothing, and a bad one with its reason.
 fn present(connection: &mut Connection, source: &TokenSource, extensions: &[(String, String)]) -> Result<(), Denied> {
-    let token = token::current(source)?;
+    let token = token::current(source).map_err(|error| match error {
+        ClientError::Failed(error) => error.caused_by(Cause::NoValidToken).into(),
+        other => other,
+    })?;
     let extensions = String::from_iter(extensions.iter().map(|(name, value)| format!("{name}={value}\x01")));
     let message = ["n,,\x01auth=Bearer ", token.expose(), "\x01", &extensions, "\x01"].concat();
     let why = match authenticate(connection, message, &token) {
@@ -146,7 +149,7 @@ fn present(connection: &mut Connection, source: &TokenSource, extensions: &[(Str
     if token::forget(source, &token) {
         return Err(ClientError::NotYet(why).into());
     }
-    let error = NodeError::new(NodeErrorKind::Refused, why);
+    let error = NodeError::new(NodeErrorKind::Refused, why).caused_by(Cause::NoValidToken);
     Err(Denied::Credentials(
         error
             .hint("check the scope, the audience and the extensions; the broker's log has the reason")
@@ -249,7 +252,10 @@ fn not_offered(suitable: &[Mechanism], offered: &[String], sasl: &Sasl, is_encry
     };
     if ours.is_empty() && matches!(sasl.proof, Proof::Token(..)) {
         let text = "kbo only has the broker's own token, which it does not send without TLS";
-        return NodeError::new(NodeErrorKind::Refused, text).hint(TOKENS).into();
+        return NodeError::new(NodeErrorKind::Refused, text)
+            .caused_by(Cause::NoValidToken)
+            .hint(TOKENS)
+            .into();
     }
     let text = if ours.is_empty() {
         format!("it offers {theirs} for SASL, but kbo only has a user for PLAIN, which it does not use without TLS")

@@ -1,7 +1,6 @@
 //! Seed files: test data with their offsets in one file, which needs neither a kbo.toml nor a cluster.
 
 mod capture;
-mod mangled;
 mod moment;
 mod reading;
 mod selection;
@@ -23,7 +22,6 @@ use kbo_core::ids::BackupId;
 use kbo_core::manifest::CAPTURE_FORMAT;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress};
-pub use mangled::mangled;
 pub(crate) use selection::matching;
 
 use super::branch::{Branch, Branching, Image, Imaging, Origin};
@@ -33,6 +31,12 @@ use crate::catalog::{Contents, VerifyMode, VerifyReport};
 use crate::error::OrUsage;
 use crate::records::replay::{Replay, ReplayEvent, Replayed, Target, blocking, only, run_each};
 use crate::{Cancel, Error};
+
+/// The error for a file that was changed on its way, if it shows that. This blocks.
+pub fn mangled(path: &Path) -> Option<Error> {
+    let (text, hint) = kbo_archive::store::mangled(path)?;
+    Some(Error::new(crate::Outcome::Damaged, text).hint(hint))
+}
 
 /// An exported backup or a [`Capture`], open where it lies.
 #[derive(Clone)]

@@ -7,6 +7,7 @@ use std::thread::spawn;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use serde_json::Value;
 
 use super::{Checkout, IDLE, Scene};
 use crate::e2e::branch::{at, start};
@@ -15,15 +16,16 @@ use crate::e2e::nodes::wait_until;
 use crate::e2e::single::project::Project;
 use crate::lab::{self, Image, Single};
 
+/// Later clients of ZooKeeper 3.4 than that of Kafka 1.0 do not connect with Java 17.
 const PROJECT: &str = "
 services:
   kafka:
     image: ${IMAGE}
     ports: ['127.0.0.1:${PORT}:${PORT}']
-    volumes: ['JARS:/old:ro', './server.properties:/mnt/server.properties']
+    volumes: ['JARS:/old:ro', 'FIRST:/first:ro', './server.properties:/mnt/server.properties']
     environment: {JAVA_TOOL_OPTIONS: -Xmx256m -XX:TieredStopAtLevel=1 -Dzookeeper.sasl.client=false}
-    command: [sh, -c, 'java -cp \"/old/*\" org.apache.zookeeper.server.ZooKeeperServerMain 2181 /tmp/zookeeper &
-      exec java -cp \"/old/*\" kafka.Kafka /mnt/server.properties']";
+    command: [sh, -c, 'java -cp \"/first/zookeeper-3.4.10.jar:/first/log4j-1.2.17.jar:/old/*\" org.apache.zookeeper.server.ZooKeeperServerMain 2181 /tmp/zookeeper &
+      exec java -cp \"/first/zookeeper-3.4.10.jar:/first/log4j-1.2.17.jar:/old/*\" kafka.Kafka /mnt/server.properties']";
 
 const BROKER: &str = "zookeeper.connect=127.0.0.1:2181
 zookeeper.connection.timeout.ms=60000
@@ -49,10 +51,13 @@ pub(super) fn old(scene: &mut Scene, version: &str) -> Result<()> {
         Project::new(scene, Image::APACHE, &Single::version(), &[])?,
         scene.node.port,
     );
-    let jars = lab::artifact("org.apache.kafka", "kafka_2.12", version)?;
+    let jars =
+        |version| lab::artifact("org.apache.kafka", "kafka_2.12", version).map(|folder| folder.display().to_string());
     fs::write(
         project.folder.join("compose.yml"),
-        PROJECT.replace("JARS", &jars.to_string_lossy()),
+        PROJECT
+            .replace("JARS", &jars(version)?)
+            .replace("FIRST", &jars("1.0.2")?),
     )?;
     let listeners = format!("listeners=PLAINTEXT://:{port}\nadvertised.listeners=PLAINTEXT://localhost:{port}");
     fs::write(
@@ -179,6 +184,15 @@ fn send(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
     stream.write_all(&[&length.to_be_bytes(), frame].concat())
 }
 
+/// Removes what a digest only has of a compacted topic.
+fn not_compacted(digest: &mut Value, topic: &str) {
+    for isolation in ["read_committed", "read_uncommitted"] {
+        digest["topics"][topic][isolation]
+            .as_object_mut()
+            .and_then(|read| read.remove("latest_sha256"));
+    }
+}
+
 pub(super) fn vendors(scene: &mut Scene) -> Result<()> {
     let mut stand_in = |name: &str, vendor: Vendor| -> Result<String> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -200,7 +214,8 @@ pub(super) fn vendors(scene: &mut Scene) -> Result<()> {
         "create --topic _schemas --config compression.type=uncompressed cleanup.policy=compact,delete segment.ms=123456789 delete.retention.ms=123456789",
         "produce --topic _schemas --keys 5 --records 5",
     ])?;
-    let digest = here.ask("digest")?;
+    let mut digest = here.ask("digest")?;
+    not_compacted(&mut digest, "_schemas");
     here.ask("create --topic _redpanda.audit_log")?;
 
     here.expect(0, &format!("capture --bootstrap {redpanda} seed.tar"))?
@@ -217,6 +232,7 @@ pub(super) fn vendors(scene: &mut Scene) -> Result<()> {
 
     here.expect(0, &format!("capture --bootstrap {event_hubs} hubs.tar"))?
         .says("do not tell the settings")?;
+    not_compacted(&mut digest, "shop.keyed");
     let branch = start(&here.kbo, &["hubs.tar", IDLE])?;
     data::same(&digest, &at(&mut here.client, &branch, "digest")?)
 }

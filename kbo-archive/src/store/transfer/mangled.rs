@@ -6,7 +6,7 @@ use std::path::Path;
 use kbo_core::ports::whole::MANIFEST;
 use kbo_core::text::quoted;
 
-use crate::{Error, Outcome};
+use crate::store::document::PIN;
 
 /// How such files begin, what they are, and the command that prints their content.
 const PACKED: [(&[u8], &str, &str); 5] = [
@@ -17,12 +17,12 @@ const PACKED: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "a zip file", "unzip -p"),
 ];
 
-/// The error for a file that does not open as a seed, if it shows why. This blocks.
-pub fn mangled(path: &Path) -> Option<Error> {
+/// Why a file does not open as a seed, and what to do, if it shows that. This blocks.
+pub fn mangled(path: &Path) -> Option<(String, String)> {
     let (mut file, mut head) = (kbo_disk::regular::open(path).ok()?, vec![]);
     (&file).take(4096).read_to_end(&mut head).ok()?;
     let (shown, argument) = (path.display(), quoted(&path.to_string_lossy()));
-    let named = |what: &str, hint: String| Some(Error::new(Outcome::Damaged, format!("{shown} {what}")).hint(hint));
+    let named = |what: &str, hint: String| Some((format!("{shown} {what}"), hint));
     if let Some((_, what, command)) = PACKED.iter().find(|(magic, ..)| head.starts_with(magic)) {
         return named(
             &format!("is {what}"),
@@ -72,7 +72,7 @@ pub fn mangled(path: &Path) -> Option<Error> {
             )
         }
         Some(at)
-            if names[..at].iter().all(|name| is_called(name, "pin.json"))
+            if names[..at].iter().all(|name| is_called(name, PIN))
                 && !names.iter().any(|name| name.contains("/._")) =>
         {
             None
