@@ -388,7 +388,7 @@ impl NodeContainer for LocalNode {
 
     async fn container(&self, request: &ContainerRequest) -> Result<ContainerReport, NodeError> {
         let container = Container {
-            engine: self.runtime.containers()?,
+            runtime: &*self.runtime,
             name: &self.spec.container,
         };
         container.ask(request).await

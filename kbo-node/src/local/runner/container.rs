@@ -5,11 +5,11 @@ use kbo_core::ids::RunId;
 use kbo_core::ports::node::{ContainerReport, ContainerRequest, ContainerState, NodeError, NodeErrorKind};
 use serde_json::Value;
 
-use super::engine::ContainerEngine;
+use super::engine::Runtime;
 
-/// One container of an engine.
+/// One container of an engine. A service or a pod only refuses what would change it.
 pub(crate) struct Container<'a> {
-    pub(crate) engine: &'a dyn ContainerEngine,
+    pub(crate) runtime: &'a dyn Runtime,
     pub(crate) name: &'a str,
 }
 
@@ -37,18 +37,18 @@ impl Container<'_> {
     }
 
     async fn state(&self, name: &str) -> Result<ContainerState, NodeError> {
-        let found = self.engine.inspect(name).await?;
+        let found = self.runtime.inspect(name).await?;
         Ok(found.map_or(ContainerState::Missing, |container| container.facts.state))
     }
 
     async fn compare(&self, body: &Body) -> Result<ContainerReport, NodeError> {
-        let Some(actual) = self.engine.raw(self.name).await? else {
-            let has_image = self.engine.image(body.image()).await?.is_some();
+        let Some(actual) = self.runtime.raw(self.name).await? else {
+            let has_image = self.runtime.containers()?.image(body.image()).await?.is_some();
             return Ok(ContainerReport::Missing { has_image });
         };
         // Look the image up by its id, because its name may meanwhile denote another one.
         let image = match actual["Image"].as_str() {
-            Some(id) => self.engine.image(id).await?,
+            Some(id) => self.runtime.containers()?.image(id).await?,
             None => None,
         };
         Ok(ContainerReport::Differs(differences(
@@ -63,14 +63,14 @@ impl Container<'_> {
             return Ok(false);
         }
         self.fetch(body).await?;
-        self.engine.create(self.name, &body.0).await?;
+        self.runtime.containers()?.create(self.name, &body.0).await?;
         Ok(true)
     }
 
     async fn fetch(&self, body: &Body) -> Result<(), NodeError> {
-        if self.engine.image(body.image()).await?.is_none() {
+        if self.runtime.containers()?.image(body.image()).await?.is_none() {
             tracing::info!(image = body.image(), "the engine is pulling the image");
-            self.engine.pull(body.image()).await?;
+            self.runtime.containers()?.pull(body.image()).await?;
         }
         Ok(())
     }
@@ -84,11 +84,11 @@ impl Container<'_> {
             self.fetch(body).await?;
             match self.state(self.name).await? {
                 ContainerState::Missing => {}
-                ContainerState::Stopped => self.engine.rename(self.name, &aside).await?,
+                ContainerState::Stopped => self.runtime.containers()?.rename(self.name, &aside).await?,
                 state => return Err(self.is_up(self.name, state)),
             }
         }
-        let replaced = self.engine.raw(&aside).await?.unwrap_or_default();
+        let replaced = self.runtime.raw(&aside).await?.unwrap_or_default();
         self.create(&body.with_volumes_of(&replaced)).await
     }
 
@@ -98,7 +98,7 @@ impl Container<'_> {
             return Ok(false);
         }
         self.remove(self.name).await?;
-        self.engine.rename(&aside, self.name).await?;
+        self.runtime.containers()?.rename(&aside, self.name).await?;
         Ok(true)
     }
 
@@ -106,7 +106,7 @@ impl Container<'_> {
         match self.state(name).await? {
             ContainerState::Missing => Ok(false),
             ContainerState::Stopped => {
-                self.engine.remove(name).await?;
+                self.runtime.containers()?.remove(name).await?;
                 Ok(true)
             }
             state => Err(self.is_up(name, state)),
@@ -137,7 +137,12 @@ mod tests {
     }
 
     async fn ask(engine: &FakeEngine, request: ContainerRequest) -> Result<ContainerReport, NodeError> {
-        Container { engine, name: "k" }.ask(&request).await
+        Container {
+            runtime: engine,
+            name: "k",
+        }
+        .ask(&request)
+        .await
     }
 
     #[tokio::test]
