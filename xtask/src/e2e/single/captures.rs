@@ -4,6 +4,7 @@ mod contents;
 mod likeness;
 mod logins;
 mod oidc;
+mod registry;
 mod slow;
 mod sources;
 mod versions;
@@ -34,6 +35,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("captures_of_kafka_1_0", |scene| versions::old(scene, "1.0.2")).long(),
     Case::new("captures_of_kafka_2_3", |scene| versions::old(scene, "2.3.1")).long(),
     Case::new("captures_of_stand_ins_for_other_brokers", versions::vendors).long(),
+    Case::new("seeds_get_a_private_image_after_docker_login", registry::private).long(),
     Case::new("captures_that_do_not_finish_leave_the_old_file", slow::unfinished).long(),
     Case::new("captures_begin_later_if_records_are_deleted", slow::overtaken).long(),
     Case::new("captures_since_a_time_keep_compacted_topics_whole", since).long(),

@@ -152,7 +152,7 @@ impl Vendor {
 
     fn limit(self, answer: &mut [u8]) {
         let count = usize::from(answer[6]) - 1;
-        for api in answer[7..].chunks_exact_mut(7).take(count) {
+        for api in answer[7..].as_chunks_mut::<7>().0.iter_mut().take(count) {
             match self.versions.iter().find(|(key, _)| api[..2] == key.to_be_bytes()) {
                 Some((_, ..0)) => api[..2].copy_from_slice(&i16::MAX.to_be_bytes()),
                 Some((_, newest)) => api[4..6].copy_from_slice(&newest.to_be_bytes()),
