@@ -318,7 +318,8 @@ impl Bucket {
                 };
                 let found = s3.get_opts(&object, options).await?;
                 let of = found.range.end - found.range.start;
-                let bytes = found.bytes().await?;
+                // `bytes()` reports a short response with an error that cannot be told from damage.
+                let bytes = object_store::collect_bytes(found.into_stream(), Some(of)).await?;
                 match bytes.len() as u64 {
                     sent if sent == of => Ok(bytes),
                     sent => Err(Problem::Short { sent, of }.into()),

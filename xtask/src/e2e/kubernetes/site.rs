@@ -119,6 +119,8 @@ impl Site {
 
     /// Writes more records, and returns the digest.
     pub(super) fn write(&mut self) -> Result<Value> {
+        // Kafka answers before its pod's probe has passed, and only then does its name resolve.
+        self.ready()?;
         self.client("produce --topic plain --bytes 200000")?;
         self.client(DIGEST)
     }
