@@ -61,5 +61,5 @@ fn edited(site: &mut Site) -> Result<()> {
     site.expect(0, "restart")?;
     ensure!(!site.expect(0, "check")?.tells("in doubt"), "the doubt has not ended");
     site.admin(&patch(WIPE))?;
-    site.expect(0, "check")?.says("in doubt").map(drop)
+    site.expect(3, "check")?.says("in doubt").map(drop)
 }
