@@ -14,11 +14,14 @@ const HOLD = ': "${KBO_STATE_DIR:?TMPDIR is not writable}"; printf "%s\\n" "$KBO
 interface Told {
   endpoints: { service: string; address: string }[];
   state_dir: string;
+  no_registry?: string;
 }
 
 /** A running Kafka that nobody else uses. */
 export interface Branch extends AsyncDisposable {
   readonly bootstrapServers: string;
+  /** The address of the branch's own Schema Registry. If it has none, this throws a `KboError` that says why. */
+  readonly schemaRegistryUrl: string;
   /** An empty folder for the state of a stream processor. It goes with the branch. */
   readonly stateDir: string;
   /** Removes the branch, as the end of an `await using` does. */
@@ -82,5 +85,19 @@ export async function branch(seed?: string | URL, { options = [], cwd }: BranchS
   process.stderr.write(newMessages());
   // A branch that a test forgets must not keep the process alive.
   handles.forEach((handle) => handle.unref());
-  return { bootstrapServers, stateDir: told.state_dir, close, [Symbol.asyncDispose]: close };
+  const registry = address("schema_registry");
+  const started: Branch = {
+    bootstrapServers,
+    get schemaRegistryUrl() {
+      if (registry === undefined) {
+        throw new KboError(told.no_registry ?? "");
+      }
+      return registry;
+    },
+    stateDir: told.state_dir,
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+  // Spreading or logging the branch reads all that is enumerable, and must not throw.
+  return Object.defineProperty(started, "schemaRegistryUrl", { enumerable: registry !== undefined });
 }

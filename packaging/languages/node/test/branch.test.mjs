@@ -13,14 +13,18 @@ test("a branch serves its seed, and goes with its state", async () => {
   const kafka = await branch(pathToFileURL("seed.tar"));
   assert.match(topics(kafka), /customers/);
   assert.deepEqual(readdirSync(kafka.stateDir), []);
+  assert.throws(() => kafka.schemaRegistryUrl, { name: "KboError", message: /--with-registry/ });
+  assert.doesNotThrow(() => JSON.stringify({ ...kafka }));
   await kafka[Symbol.asyncDispose]();
   assert(!existsSync(kafka.stateDir));
   assert(!output("npx", "--no", "--", "kbo", "branches").includes(kafka.bootstrapServers));
   await kafka.close();
 });
 
-test("without a seed it is empty, and need not be closed", async () => {
-  assert.doesNotMatch(topics(await branch()), /customers/);
+test("without a seed it is empty, has a registry, and need not be closed", async () => {
+  const kafka = { ...(await branch()) };
+  assert.doesNotMatch(topics(kafka), /customers/);
+  assert.deepEqual(await (await globalThis.fetch(`${kafka.schemaRegistryUrl}/subjects`)).json(), []);
 });
 
 test("an error has the message and the hint", async () => {

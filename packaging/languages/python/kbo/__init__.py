@@ -6,7 +6,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
 from subprocess import PIPE, Popen
@@ -36,6 +36,15 @@ class Branch:
     bootstrap_servers: str
     state_dir: Path
     """An empty folder for the state of a stream processor. It goes with the branch."""
+    _registry: str | None = field(default=None, repr=False)
+    _no_registry: str = field(default="", repr=False)
+
+    @property
+    def schema_registry_url(self) -> str:
+        """The address of the branch's own Schema Registry. If it has none, this raises a `KboError` that says why."""
+        if self._registry is None:
+            raise KboError(self._no_registry)
+        return self._registry
 
 
 class KboError(Exception):
@@ -95,7 +104,8 @@ def branch(
             messages.truncate()
             told = json.loads(line)
             addresses = {endpoint["service"]: endpoint["address"] for endpoint in reversed(told["endpoints"])}
-            yield Branch(addresses["kafka"], Path(told["state_dir"]))
+            registry = addresses.get("schema_registry")
+            yield Branch(addresses["kafka"], Path(told["state_dir"]), registry, told.get("no_registry", ""))
         process.stdin.close()
         process.wait()
         messages.seek(0)

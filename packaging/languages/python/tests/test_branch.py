@@ -4,6 +4,7 @@ import multiprocessing
 import subprocess
 import time
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -22,6 +23,17 @@ def test_the_seed_is_that_of_the_ini_file(kafka):
 @pytest.mark.kbo(None)
 def test_a_marker_wins_over_the_ini_file(kafka):
     assert "customers" not in topics(kafka)
+
+
+@pytest.mark.kbo(None)
+def test_an_empty_branch_has_a_registry(kafka):
+    with build_opener(ProxyHandler({})).open(f"{kafka.schema_registry_url}/subjects") as answer:
+        assert answer.read() == b"[]"
+
+
+def test_a_seed_without_schemas_explains_its_lack_of_a_registry(kafka):
+    with pytest.raises(kbo.KboError, match="--with-registry"):
+        _ = kafka.schema_registry_url
 
 
 def test_a_branch_goes_with_its_state_although_a_forked_child_lives():

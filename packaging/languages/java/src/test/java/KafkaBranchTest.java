@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashSet;
@@ -42,6 +43,14 @@ class KafkaBranchTest {
             assertTrue(topics(own).contains("customers"));
             assertFalse(topics(SHARED).contains("customers"));
             STATES.add(Files.createFile(own.stateDir().resolve("checkpoint")));
+            assertTrue(assertThrows(KboException.class, own::schemaRegistryUrl).getMessage().contains("--with-registry"));
+        }
+    }
+
+    @Test
+    void anEmptyBranchHasARegistry() throws IOException {
+        try (var subjects = URI.create(SHARED.schemaRegistryUrl() + "/subjects").toURL().openStream()) {
+            assertEquals("[]", new String(subjects.readAllBytes()));
         }
     }
 

@@ -21,6 +21,8 @@ final class BranchProcess {
     /** The address of each service. */
     final Map<String, String> addresses = new HashMap<>();
     final Path stateDir;
+    /** Why the branch has no Schema Registry, or null if it has one. */
+    final String noRegistry;
     private final Process process;
     private final InputStream messages;
 
@@ -48,6 +50,7 @@ final class BranchProcess {
             addresses.putIfAbsent((String) endpoint.get("service"), (String) endpoint.get("address"));
         }
         stateDir = Path.of((String) told.get("state_dir"));
+        noRegistry = (String) told.get("no_registry");
         System.err.print(newMessages());
     }
 

@@ -61,6 +61,20 @@ public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback,
         return running().addresses.get("kafka");
     }
 
+    /**
+     * The value for {@code schema.registry.url}: the address of the branch's own Schema Registry.
+     *
+     * @throws KboException if the branch has none. The text says why.
+     */
+    public String schemaRegistryUrl() {
+        BranchProcess branch = running();
+        String url = branch.addresses.get("schema_registry");
+        if (url == null) {
+            throw new KboException(branch.noRegistry, -1);
+        }
+        return url;
+    }
+
     /** An empty folder for the {@code state.dir} of Kafka Streams. It goes with the branch. */
     public Path stateDir() {
         return running().stateDir;
