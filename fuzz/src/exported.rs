@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use kbo_archive::store::{OpenBackup, Receiver, Transfer, unpack, verify_held};
 use kbo_archive::topics::{Blueprint, Opened, Watch, holdings, look};
-use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
 use kbo_core::ports::store::{StoreError, Stored};
 use kbo_core::ports::whole::{Depth, MANIFEST, SUMS, VerifyProgress, checksums};
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ pub(crate) fn read(data: &[u8]) -> bool {
     let (manifest, silent): (_, VerifyProgress) = (backup.manifest(), Arc::new(|_, _, _| {}));
     let passes = |depth| verify_held(backup.archives(), manifest, depth, &silent, &AtomicBool::new(false)).is_ok();
     let is_intact = passes(Depth::Records) || passes(Depth::Bytes);
-    let is_capture = manifest.format == CAPTURE_FORMAT;
+    let is_capture = manifest.is_capture();
     match streamed {
         Ok((imported, _)) => assert!(!is_capture && imported == *manifest),
         Err(error) => assert!(is_capture || !is_intact, "{error}"),

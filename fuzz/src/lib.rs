@@ -47,10 +47,12 @@ use kbo_kafka::settings::properties::parse_properties;
 use kbo_node::data::stage;
 use kbo_repository::{Followed, IndexFile, Snapshot, Tree, list_pack, parse_pack};
 use kbo_transport::agent::proto::{self, Frame, Hello, Open, Parts, Progress, Reply, Request};
+pub use schemas::schemas;
 use seeds::Sound;
 use sha2::Digest;
 
 mod exported;
+mod schemas;
 pub mod seeds;
 
 /// A target: its name, the function to run on some bytes, and valid inputs as seeds.
@@ -76,6 +78,7 @@ pub const TARGETS: &[Target] = &[
     ("pkcs12", pkcs12, seeds::pkcs12),
     ("properties", properties, seeds::properties),
     ("repository", repository, seeds::repository),
+    ("schemas", schemas, schemas::seeds),
     ("scram", scram, seeds::scram),
     ("segment", segment, seeds::segment),
     ("topics", topics, seeds::topics),

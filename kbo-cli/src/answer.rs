@@ -1,8 +1,11 @@
 //! The result of a command: the same JSON envelope for every command, and a verdict for people.
 
+use std::collections::BTreeMap;
+
 use kbo::{Error, Outcome};
 use serde::Serialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::args::called;
 use crate::output;
@@ -15,6 +18,8 @@ pub(crate) struct Answer {
     /// Id of the backup concerned.
     id: Option<String>,
     data: Value,
+    /// Further keys of the data, with numbers that a `Value` would round.
+    exact: BTreeMap<&'static str, Vec<Box<RawValue>>>,
     warnings: Vec<String>,
     /// Reasons and hints, for the lines below the verdict.
     below: Vec<String>,
@@ -31,8 +36,20 @@ struct Envelope<'a> {
     command: Option<String>,
     outcome: Outcome,
     id: Option<&'a str>,
-    data: &'a Value,
+    data: Data<'a>,
     warnings: &'a [String],
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Data<'a> {
+    Plain(&'a Value),
+    Exact {
+        #[serde(flatten)]
+        exact: &'a BTreeMap<&'static str, Vec<Box<RawValue>>>,
+        #[serde(flatten)]
+        plain: &'a Value,
+    },
 }
 
 impl Answer {
@@ -47,6 +64,7 @@ impl Answer {
             code: outcome.exit_code(),
             id: None,
             data,
+            exact: BTreeMap::new(),
             warnings: vec![],
             below: vec![],
             last: None,
@@ -97,6 +115,12 @@ impl Answer {
         if let (Value::Object(data), Ok(value)) = (&mut self.data, serde_json::to_value(value)) {
             data.insert(key.to_owned(), value);
         }
+        self
+    }
+
+    /// The same for a list whose items are printed as they are.
+    pub(crate) fn with_exact(mut self, key: &'static str, items: Vec<Box<RawValue>>) -> Self {
+        self.exact.insert(key, items);
         self
     }
 
@@ -151,7 +175,14 @@ impl Answer {
                 command: called(),
                 outcome: self.outcome,
                 id: self.id.as_deref(),
-                data: &self.data,
+                data: if self.exact.is_empty() {
+                    Data::Plain(&self.data)
+                } else {
+                    Data::Exact {
+                        exact: &self.exact,
+                        plain: &self.data,
+                    }
+                },
                 warnings: &self.warnings,
             });
         }

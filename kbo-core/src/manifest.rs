@@ -23,6 +23,8 @@ pub const FORMAT: u32 = 2;
 pub const STACK_FORMAT: u32 = 3;
 /// The format of a capture, which exists only as a file.
 pub const CAPTURE_FORMAT: u32 = 4;
+/// The format of a capture with schemas, which kbo 0.5 would leave out.
+pub const SCHEMAS_FORMAT: u32 = 5;
 /// Oldest manifest format that this version reads.
 pub const OLDEST_FORMAT: u32 = 1;
 
@@ -305,18 +307,26 @@ impl<'de> Deserialize<'de> for Sha256 {
 }
 
 /// The cluster or the branch that a capture was read from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CapturedSource {
     /// The settings of its brokers that clients notice.
     pub settings: std::collections::BTreeMap<String, String>,
     /// A branch gives one replica to every topic for which nobody has asked for a number.
     pub is_branch: bool,
+    /// The id of the cluster. A capture has one of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
 }
 
 impl Manifest {
+    /// Whether a client has read its records, so that it has no node's files.
+    pub fn is_capture(&self) -> bool {
+        matches!(self.format, CAPTURE_FORMAT | SCHEMAS_FORMAT)
+    }
+
     /// Whether a topic with one replica is known to have been meant so.
     pub fn means_single_replicas(&self) -> bool {
-        self.format != CAPTURE_FORMAT || self.source.as_ref().is_some_and(|source| !source.is_branch)
+        !self.is_capture() || self.source.as_ref().is_some_and(|source| !source.is_branch)
     }
 
     /// Whether a restore has made it of the data that it replaced.

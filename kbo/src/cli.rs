@@ -54,6 +54,10 @@ pub mod kubernetes {
     pub use crate::setup::kubernetes::{Rights, role};
 }
 
+pub mod schemas {
+    pub use kbo_schemas::{Decoder, LineWriter, Rendered, Side};
+}
+
 pub mod seed {
     pub use kbo_kafka::client::credentials::brokers_in;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{CAPTURE_FORMAT, FileRecord, Manifest, OLDEST_FORMAT, STACK_FORMAT, Sha256};
+use kbo_core::manifest::{CAPTURE_FORMAT, FileRecord, Manifest, OLDEST_FORMAT, SCHEMAS_FORMAT, STACK_FORMAT, Sha256};
 use kbo_core::ports::store::StoreError;
 /// The commit record's file name, and that of the checksums.
 pub(super) use kbo_core::ports::whole::{MANIFEST, SUMS};
@@ -121,7 +121,7 @@ pub fn parse_manifest(text: &[u8], id: &BackupId) -> Result<Manifest, Defect> {
 /// The same for the manifest of an exported file, which may also be a capture.
 pub(super) fn parse_exported(text: &[u8], id: &BackupId) -> Result<Manifest, Defect> {
     match serde_json::from_slice::<Manifest>(text) {
-        Ok(manifest) if manifest.format == CAPTURE_FORMAT => check_names(&manifest, id).map(|()| manifest),
+        Ok(manifest) if manifest.is_capture() => check_names(&manifest, id).map(|()| manifest),
         _ => parse_manifest(text, id),
     }
 }
@@ -208,7 +208,7 @@ fn is_known(format: u32) -> bool {
 }
 
 pub(super) fn other_format(number: u32) -> String {
-    if number == CAPTURE_FORMAT {
+    if matches!(number, CAPTURE_FORMAT | SCHEMAS_FORMAT) {
         return "it is a capture, which has no node's files and enters no store; `kbo replay FILE --topic NAME` writes its records into a cluster".to_owned();
     }
     format!(

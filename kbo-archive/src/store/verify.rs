@@ -10,7 +10,7 @@ use std::{fs, thread};
 use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::flaw::Defect;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, Sha256};
+use kbo_core::manifest::{ArchiveRecord, Manifest, Sha256};
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress, VerifyReport};
 use kbo_core::text::{clip, counted, one_line};
@@ -267,7 +267,7 @@ fn verify_archives(
         {
             let is_deep = depth == Depth::Records && manifest.log_archives().contains(&archive);
             let mut walk = is_deep.then(|| deep::Walk::new(archive, manifest));
-            let is_sorted = manifest.format != CAPTURE_FORMAT;
+            let is_sorted = !manifest.is_capture();
             let mut findings = verify_archive(files, archive, is_sorted, walk.as_mut(), progress, cancelled);
             // The files of a damaged archive are not worth checking.
             let is_whole = findings.is_empty();

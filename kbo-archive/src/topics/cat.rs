@@ -33,7 +33,7 @@ pub struct Chosen {
 
 impl Chosen {
     /// Every record of a topic.
-    pub(super) fn all_of(topic: &str) -> Self {
+    pub fn all_of(topic: &str) -> Self {
         Self {
             topic: topic.to_owned(),
             partition: None,

@@ -12,6 +12,7 @@ use kbo_archive::store::capture::{CaptureFile, PartitionLog};
 use kbo_archive::store::{OpenBackup, verify_held};
 use kbo_archive::topics::{Blueprint, Opened, holdings, look};
 use kbo_core::ids::RunId;
+use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::node::StageRequest;
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{Depth, VerifyProgress};
@@ -66,7 +67,7 @@ fn groups(offset: i64) -> BTreeMap<String, Vec<Committed>> {
 fn write(path: &Path, offsets: Range<i64>, fill: Fill<'_>) -> Result<u64, Failure> {
     let (_, size) = CaptureFile::create(path, true)?.write::<Failure>(
         Timestamp::from_millisecond(TIME)?,
-        BTreeMap::new(),
+        CapturedSource::default(),
         |dir| {
             dir.topic(
                 "orders",

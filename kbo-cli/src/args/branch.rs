@@ -34,13 +34,16 @@ pub(crate) struct BranchArgs {
     /// Let every user of this machine connect, even if only you may read the backup or the file
     #[arg(long)]
     pub(crate) all_users: bool,
+    /// Set SCHEMA_REGISTRY_URL even if the seed has no schemas; a new id may be one that its old records name
+    #[arg(long)]
+    pub(crate) with_registry: bool,
     /// Keep the branch and its template until you remove them, also after a command
     #[arg(long)]
     pub(crate) keep: bool,
     /// Remove the branch after this long without a client, and its template after this long without a branch
     #[arg(long, value_name = "SECONDS", default_value_t = Branching::default().idle.as_secs(), value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "keep")]
     pub(crate) idle: u64,
-    /// Run this with the address in KAFKA_BOOTSTRAP_SERVERS, then remove the branch and end with the command's exit code
+    /// Run this with the addresses in KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL, then remove the branch and end with the command's exit code
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }

@@ -21,6 +21,12 @@ pub(crate) struct CaptureArgs {
     /// Shell command that prints a token for OAUTHBEARER
     #[arg(long, value_name = "COMMAND")]
     pub(crate) token_command: Option<String>,
+    /// Schema Registry from which the records' schemas are copied [default: schema.registry.url in --command-config]
+    #[arg(long, value_name = "URL")]
+    pub(crate) schema_registry: Option<String>,
+    /// Ask no Schema Registry, even if --command-config names one
+    #[arg(long, conflicts_with = "schema_registry")]
+    pub(crate) no_schemas: bool,
     /// A topic, or a regular expression for whole names; repeat it for more [default: all]
     #[arg(long, value_name = "PATTERN")]
     pub(crate) topic: Vec<String>,

@@ -56,6 +56,9 @@ pub(crate) struct CatArgs {
     /// How to print the records
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub(crate) format: Format,
+    /// Print keys and values as JSON, by their Avro, Protobuf or JSON Schema
+    #[arg(long)]
+    pub(crate) decode: bool,
     /// With --format csv: write keys, values and headers unguarded, even those that a spreadsheet would run
     #[arg(long)]
     pub(crate) raw_cells: bool,
@@ -137,6 +140,12 @@ pub(crate) struct ReplayArgs {
     /// Shell command that prints a token for OAUTHBEARER
     #[arg(long, value_name = "COMMAND")]
     pub(crate) token_command: Option<String>,
+    /// Schema Registry of the target, which must have the records' schemas at the same ids [default: schema.registry.url in --command-config]
+    #[arg(long, value_name = "URL")]
+    pub(crate) schema_registry: Option<String>,
+    /// Write records that name schemas into another cluster without asking its registry
+    #[arg(long, conflicts_with = "schema_registry")]
+    pub(crate) same_schemas: bool,
     /// Write only records from this time on: 2026-11-22T03:00:00Z, "2026-11-22 04:00 +01:00", 1h, "2 days ago"
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Time>,

@@ -34,7 +34,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     (how.keep, how.idle) = (args.keep, Duration::from_secs(args.idle));
     (how.hostname, how.port, how.publish) = (args.hostname.clone(), args.port, args.publish);
     (how.settings, how.connect_configs) = (source.set.iter().cloned().collect(), source.connect_configs);
-    how.all_users = args.all_users;
+    (how.all_users, how.with_registry) = (args.all_users, args.with_registry);
     let mut saving = Capture::of(None::<String>);
     (saving.force, saving.cancel) = (args.force, context.cancel.clone());
     args.save.iter().try_for_each(|file| saving.check(file))?;
@@ -52,6 +52,11 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     );
     if let Some(alias) = &info.alias {
         verdict += &format!("; containers on {} reach it at {}", alias.network, alias.address());
+    }
+    if let Ok(url) = branch.schema_registry_url()
+        && args.command.is_empty()
+    {
+        verdict += &format!("; its Schema Registry is at {url}");
     }
     if !context.global.quiet {
         output::error_line(&verdict);
@@ -135,13 +140,14 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
     };
     let endpoints = &branch.info().endpoints;
     let state_dir = state.as_ref().ok().map(|folder| folder.path().to_string_lossy());
+    let mut told = json!({ "name": branch.info().name, "endpoints": endpoints, "state_dir": state_dir });
+    if let Err(error) = branch.schema_registry_url() {
+        told["no_registry"] = format!("{}; {}", error.message, error.hint.unwrap_or_default()).into();
+    }
     let mut child = command
         .args(arguments)
         .envs(endpoints.iter().rev().map(|one| (one.service.variable(), &one.address)))
-        .env(
-            "KBO_BRANCH",
-            json!({ "name": branch.info().name, "endpoints": endpoints, "state_dir": state_dir }).to_string(),
-        )
+        .env("KBO_BRANCH", told.to_string())
         .spawn()?;
     loop {
         let heard = tokio::select! {

@@ -19,6 +19,7 @@ pub(super) async fn run(args: &CaptureArgs, global: &Global) -> Ended {
     (capture.since, capture.last) = (Time::range(args.since, None).0, args.last);
     (capture.rate, capture.force, capture.connect_configs) = (args.rate, args.force, args.connect_configs);
     (capture.token_command, capture.excluded) = (args.token_command.clone(), args.exclude.clone());
+    (capture.schema_registry, capture.no_schemas) = (args.schema_registry.clone(), args.no_schemas);
     let progress = super::attend(global, Needs::StoreLong, None, &capture.cancel)?;
     if !capture.names_brokers()? {
         capture = Box::pin(found(capture, global, &progress)).await?;
@@ -51,8 +52,12 @@ pub(super) fn verdict(captured: &Captured) -> String {
         counted(captured.topics.len(), "topic"),
         counted(captured.groups.len(), "group"),
     );
+    let schemas = match captured.schemas {
+        0 => String::new(),
+        count => counted(count, "schema") + ", ",
+    };
     format!(
-        "{} written: {topics}, {groups}, {}",
+        "{} written: {topics}, {groups}, {schemas}{}",
         captured.file.display(),
         human(captured.bytes)
     )

@@ -4,18 +4,15 @@ mod csv;
 
 use std::io::{self, Write};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use csv::Cells;
 use jiff::Timestamp;
 use kbo::cli::backups::{Chosen, ReadError, Record, replica_warnings};
+use kbo::cli::schemas::{Decoder, LineWriter, Rendered, Side};
 use kbo::cli::text::counted;
 use kbo::types::Topic;
-use serde::Serialize;
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::source::Reading;
-use super::topics::moment;
 use super::{Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::{CatArgs, Format, Isolation, Time};
@@ -42,17 +39,23 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
     let mut warnings = replica_warnings(&seen.picture, &|name| name == args.topic);
     warnings.extend(unseen(topic, args).filter(|_| chosen.committed_only));
     output::warnings(&warnings);
-    let mut printer = Printer::new(context.global.json, args);
+    let (mut printer, decodes) = (Printer::new(context.global.json, args), args.decode);
     let reading = terminal::blocking(move || {
+        let (schemas, warning) = decodes.then(|| seen.schemas()).transpose()?.unzip();
+        let mut lines = LineWriter::new(schemas.as_ref().map(Decoder::new));
         let read = match printer.left {
             0 => Ok(()),
-            _ => seen.records(&chosen, |partition, record| printer.take(partition, record)),
+            _ => seen.records(&chosen, |partition, record| printer.take(&mut lines, partition, record)),
         };
         // What was read before an error is worth having.
-        let written = printer.finish();
-        read.and(written).map(|()| printer)
+        read.and(printer.finish())?;
+        let has_schemas = schemas.as_ref().is_some_and(|schemas| !schemas.is_empty());
+        let warnings = Vec::from_iter(warning.flatten().into_iter().chain(undecoded(&lines, has_schemas)));
+        Ok::<_, ReadError>((printer, lines.undecoded, warnings))
     });
-    let printer = reading.await??;
+    let (printer, undecoded, later) = reading.await??;
+    output::warnings(&later);
+    warnings.extend(later);
     if printer.size > MOST {
         let text = format!(
             "the records take more than {} MiB, too much for one document",
@@ -61,12 +64,31 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
         return Err(Error::new(Outcome::Usage, text)
             .hint("leave out --json: --format json prints one record a line, however many"));
     }
-    let verdict = counted(printer.count, "record");
-    let data = serde_json::json!({ "topic": args.topic, "records": printer.collected });
-    let answer = Answer::new(Outcome::Done, &data).about(Some(&id)).warnings(warnings);
+    let mut verdict = counted(printer.count, "record");
+    let mut answer = Answer::new(Outcome::Done, &serde_json::json!({ "topic": args.topic }));
+    if decodes {
+        verdict += &format!(", {undecoded} not decoded");
+        answer = answer
+            .with("undecoded", &undecoded)
+            .with_exact("records", printer.collected);
+    } else {
+        answer = answer.with("records", &printer.collected);
+    }
+    let answer = answer.about(Some(&id)).warnings(warnings);
     Ok(match context.global.quiet {
         true => answer,
         false => answer.verdict(verdict).aside(),
+    })
+}
+
+/// A warning if records that name a schema have stayed in base64.
+fn undecoded(lines: &LineWriter<'_>, has_schemas: bool) -> Option<String> {
+    let why = lines.decoder.as_ref()?.first_failure.as_ref()?;
+    let records = counted(lines.undecoded, "record stays|records stay");
+    Some(if has_schemas {
+        format!("{records} in base64, first because {why}")
+    } else {
+        format!("{records} in base64, because there are no schemas; `kbo capture --schema-registry URL` copies them")
     })
 }
 
@@ -109,7 +131,9 @@ struct Printer {
     cells: Cells,
     is_collecting: bool,
     out: output::Bulk,
-    collected: Vec<Value>,
+    /// The record that is being printed.
+    line: Vec<u8>,
+    collected: Vec<Box<RawValue>>,
     /// Bytes collected.
     size: usize,
     count: u64,
@@ -124,6 +148,7 @@ impl Printer {
             cells: if args.raw_cells { Cells::Raw } else { Cells::Guarded },
             is_collecting,
             out: output::Bulk::new(),
+            line: vec![],
             collected: vec![],
             size: 0,
             count: 0,
@@ -132,15 +157,19 @@ impl Printer {
     }
 
     /// Takes a record. Returns whether more are wanted.
-    fn take(&mut self, partition: i32, record: &Record<'_>) -> Result<bool, ReadError> {
+    fn take(&mut self, lines: &mut LineWriter<'_>, partition: i32, record: &Record<'_>) -> Result<bool, ReadError> {
+        self.line.clear();
         if self.is_collecting {
             self.size += in_memory(record);
             if self.size <= MOST {
-                let row = serde_json::to_value(Row::of(partition, record));
+                lines.write(&mut self.line, partition, record);
+                let row = serde_json::from_slice(&self.line);
                 self.collected.push(row.map_err(|error| unwritten(error.into()))?);
+                // A schema can make a line much longer than its record.
+                self.size += self.line.len().saturating_sub(in_memory(record));
             }
         } else {
-            match self.print(partition, record) {
+            match self.print(lines, partition, record) {
                 // The reader has closed the pipe, as `head` does.
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
                 written => written.map_err(unwritten)?,
@@ -151,16 +180,26 @@ impl Printer {
         Ok(self.left > 0 && self.size <= MOST)
     }
 
-    fn print(&mut self, partition: i32, record: &Record<'_>) -> io::Result<()> {
+    fn print(&mut self, lines: &mut LineWriter<'_>, partition: i32, record: &Record<'_>) -> io::Result<()> {
         match self.format {
-            Format::Raw => self.out.write_all(record.value.unwrap_or_default())?,
-            Format::Json => serde_json::to_writer(&mut self.out, &Row::of(partition, record))?,
+            Format::Raw => {
+                let rendered = lines.render(record, Side::Value, &mut self.line);
+                lines.undecoded += u64::from(matches!(rendered, Rendered::Bytes(_)));
+                self.out.write_all(match rendered {
+                    Rendered::Decoded(_) => &self.line,
+                    _ => record.value.unwrap_or_default(),
+                })?;
+            }
+            Format::Json => {
+                lines.write(&mut self.line, partition, record);
+                self.out.write_all(&self.line)?;
+            }
             Format::Csv => {
                 if self.count == 0 {
-                    self.out.write_all(csv::HEAD.as_bytes())?;
+                    self.out.write_all(csv::head(lines).as_bytes())?;
                     self.out.end_line()?;
                 }
-                csv::write(&mut self.out, partition, record, self.cells)?;
+                csv::write(&mut self.out, lines, partition, record, self.cells)?;
             }
         }
         self.out.end_line()
@@ -189,94 +228,5 @@ fn unwritten(source: io::Error) -> ReadError {
         doing: "write to",
         path: "standard output".into(),
         source,
-    }
-}
-
-/// A record as it is printed. Bytes that are not text are in Base64, in a field of their own.
-#[derive(Serialize)]
-struct Row<'a> {
-    partition: i32,
-    offset: i64,
-    timestamp: Option<String>,
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_base64: Option<String>,
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<Header<'a>>,
-}
-
-#[derive(Serialize)]
-struct Header<'a> {
-    name: String,
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
-}
-
-impl<'a> Row<'a> {
-    fn of(partition: i32, record: &Record<'a>) -> Self {
-        let (key, key_base64) = text(record.key);
-        let (value, value_base64) = text(record.value);
-        let header = |(name, value): &(&'a [u8], Option<&'a [u8]>)| {
-            let (value, value_base64) = text(*value);
-            Header {
-                name: String::from_utf8_lossy(name).into_owned(),
-                value,
-                value_base64,
-            }
-        };
-        Self {
-            partition,
-            offset: record.offset,
-            timestamp: record.timestamp.map(exact),
-            key,
-            key_base64,
-            value,
-            value_base64,
-            headers: record.headers.iter().map(header).collect(),
-        }
-    }
-}
-
-/// A time to the millisecond.
-fn exact(milliseconds: i64) -> String {
-    Timestamp::from_millisecond(milliseconds).map_or_else(|_| moment(milliseconds), |time| time.to_string())
-}
-
-/// Text, or anything else in Base64.
-fn text(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
-        None => (None, None),
-        Some(Ok(text)) => (Some(text), None),
-        Some(Err(bytes)) => (None, Some(STANDARD.encode(bytes))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn record<'a>(value: Option<&'a [u8]>) -> Record<'a> {
-        Record {
-            offset: 7,
-            timestamp: Some(1_797_553_781_012),
-            key: Some(b"a,b"),
-            value,
-            headers: vec![(b"h", Some(b"1")), (b"h", None)],
-        }
-    }
-
-    #[test]
-    fn bytes_that_are_no_text_are_in_base64() {
-        let json = |value| serde_json::to_string(&Row::of(3, &record(value))).unwrap();
-        assert_eq!(
-            json(Some(b"v")),
-            r#"{"partition":3,"offset":7,"timestamp":"2026-12-18T00:29:41.012Z","key":"a,b","value":"v","headers":[{"name":"h","value":"1"},{"name":"h","value":null}]}"#
-        );
-        assert!(json(Some(b"\xff")).contains(r#""value":null,"value_base64":"/w==""#));
-        assert!(json(None).contains(r#""value":null,"headers""#));
     }
 }

@@ -191,6 +191,7 @@ fn request(args: &ReplayArgs) -> Replay {
         _ => Existing::IfEmpty,
     };
     replay.maps = args.maps.clone();
+    (replay.schema_registry, replay.same_schemas) = (args.schema_registry.clone(), args.same_schemas);
     replay
 }
 

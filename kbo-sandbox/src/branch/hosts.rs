@@ -12,6 +12,7 @@ use kbo_core::manifest::Manifest;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::run::cancel::Cancel;
 use kbo_kafka::client::Client;
+use kbo_schemas::Schemas;
 use kbo_transport::carriers::docker::Throwaway;
 use kbo_transport::engine_api::containers::BRANCHES_PREFIX;
 use serde::de::DeserializeOwned;
@@ -23,8 +24,8 @@ use super::owner::LABEL;
 use super::ports::QUIET;
 use super::shortcut::Shortcut;
 use super::{
-    Adaptations, BranchInfo, BranchList, BranchRequest, Demand, HostAddress, Network, Order, Owner, Purpose, ROOT,
-    SOCKET, rota,
+    BranchInfo, BranchList, BranchRequest, Demand, HostAddress, Network, Order, Owner, Purpose, ROOT, SOCKET, Settled,
+    rota,
 };
 use crate::drill::sandbox::body;
 use crate::line::{Line, SILENCE, failed};
@@ -243,8 +244,15 @@ impl Host {
         self.ask(Order::Check(bytes, is_for_branches)).await
     }
 
-    pub async fn seal(&mut self, manifest: Manifest, blueprint: Blueprint, purpose: Purpose) -> Result<(), NodeError> {
-        self.ask(Order::Seal(Box::new((manifest, blueprint, purpose)))).await
+    pub async fn seal(
+        &mut self,
+        manifest: Manifest,
+        blueprint: Blueprint,
+        schemas: Schemas,
+        purpose: Purpose,
+    ) -> Result<(), NodeError> {
+        self.ask(Order::Seal(Box::new((manifest, blueprint, schemas, purpose))))
+            .await
     }
 
     /// Starts a branch. One that is meant for this machine has answered this process when the call returns.
@@ -345,8 +353,8 @@ impl Host {
         self.ask(Order::Reset(name.to_owned())).await
     }
 
-    /// Waits until the branch shows all that it has acknowledged, and returns what kbo has changed in it.
-    pub async fn settle(&mut self) -> Result<Adaptations, NodeError> {
+    /// Waits until the branch shows all that it has acknowledged.
+    pub async fn settle(&mut self) -> Result<Settled, NodeError> {
         self.ask(Order::Settle).await
     }
 

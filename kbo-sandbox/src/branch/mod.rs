@@ -17,7 +17,7 @@
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
 //! | `allowed`, `adaptations`, `connect` | on both sides | which settings a branch takes; what it has changed to suit one node; which records are Connect's |
-//! | `ports`, `gate`, `peer` | in the host | which port a branch may get; the port of a branch; the user of a client |
+//! | `ports`, `gate`, `peer` | in the host | which port a branch may get; the port of a branch, for its Kafka and its Schema Registry; the user of a client |
 //! | `applications`, `deleted` | in the host | empties Connect's configurations, and warns of what is not isolated; frees the space of deleted topics |
 
 mod adaptations;
@@ -55,6 +55,7 @@ use kbo_archive::topics::Blueprint;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::Manifest;
 use kbo_core::restore::served::Served;
+use kbo_schemas::Schemas;
 pub use network::Network;
 pub use owner::{Owner, Owners};
 use serde::{Deserialize, Serialize};
@@ -123,6 +124,8 @@ pub struct Endpoint {
 pub enum Service {
     /// Its broker.
     Kafka,
+    /// Its Schema Registry, which answers HTTP on the port of the broker.
+    SchemaRegistry,
 }
 
 impl Service {
@@ -130,6 +133,7 @@ impl Service {
     pub fn variable(self) -> &'static str {
         match self {
             Self::Kafka => "KAFKA_BOOTSTRAP_SERVERS",
+            Self::SchemaRegistry => "SCHEMA_REGISTRY_URL",
         }
     }
 }
@@ -204,6 +208,15 @@ pub struct BranchRequest {
     pub settings: BTreeMap<String, String>,
     /// The ids of the only users whose clients get in, if the host can see those.
     pub users: Option<Vec<u32>>,
+    /// Whether its registry is among its endpoints even if the template has no schemas.
+    pub with_registry: bool,
+}
+
+/// What no client can read of a branch.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Settled {
+    pub adaptations: Adaptations,
+    pub schemas: Schemas,
 }
 
 /// What a template is made for.
@@ -247,7 +260,7 @@ pub enum Order {
     /// Refuse unless there is room for so many bytes, and unless branches could start if `true`.
     Check(u64, bool),
     /// Finish the template, whose archives are unpacked.
-    Seal(Box<(Manifest, Blueprint, Purpose)>),
+    Seal(Box<(Manifest, Blueprint, Schemas, Purpose)>),
     /// Tell the `Demand` that this line is to meet, if there is one.
     Demand(HostAddress),
     Supply(Vec<ports::Offer>),
@@ -259,7 +272,7 @@ pub enum Order {
     AwaitProxies,
     /// Let the line's branch outlive the line.
     Detach,
-    /// Wait until the broker of the line's branch shows all that its controller has acknowledged, and tell the [`Adaptations`].
+    /// Wait until the broker of the line's branch shows all that its controller has acknowledged, and tell what is [`Settled`].
     Settle,
     /// Remove the line's branch.
     Release,

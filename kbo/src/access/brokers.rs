@@ -8,7 +8,9 @@ use kbo_core::ports::login::AwsKey;
 use kbo_core::ports::node::{KafkaAnswer, KafkaQuestion, NodeError, NodeErrorKind};
 use kbo_core::run::report::chain;
 use kbo_kafka::client::credentials::{ClientFile, brokers_in};
+use kbo_schemas::RegistryClient;
 
+use crate::records::replay::of_kafka;
 use crate::{Cancel, Cluster, Error, Outcome};
 
 /// Reads a client's file. `bootstrap` wins over its brokers. This blocks.
@@ -24,6 +26,19 @@ pub(crate) fn client_file(
     let brokers = brokers_in(&list, None).ok_or_else(wrong)?;
     ClientFile::read(brokers, path, token_command, aws_key)
         .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))
+}
+
+/// Connects to the Schema Registry at `url`, or else to that of a client's file if it names one. This blocks.
+pub(crate) fn schema_registry(
+    file: &ClientFile,
+    url: Option<&str>,
+    cancel: &Cancel,
+) -> Result<Option<RegistryClient>, Error> {
+    let login = file
+        .registry(url)
+        .map_err(|error| Error::usage(error.message).maybe_hint(error.hint))?;
+    let client = login.map(|login| RegistryClient::connect(login, cancel.clone()));
+    client.transpose().map_err(of_kafka)
 }
 
 fn aws_key(profile: Option<&str>) -> Result<AwsKey, NodeError> {

@@ -9,10 +9,12 @@ use kbo_core::orchestrator::note;
 use kbo_core::run::report::chain;
 use kbo_core::text::some_of;
 use kbo_core::topics::{ClusterContents, Topic};
+use kbo_schemas::Schemas;
 
 use super::{BackupEvent, Backups, Chosen, ReadError, Record};
 use crate::Error;
 use crate::access::transports::blocking;
+use crate::records::schemas;
 
 const UNWATCHED: Watch<'static> = Watch {
     progress: &|_, _| {},
@@ -87,6 +89,15 @@ impl Contents {
         mut take: impl FnMut(i32, &Record<'_>) -> Result<bool, ReadError> + Send,
     ) -> Result<(), ReadError> {
         cat(&*self.backup, &self.picture, chosen, &UNWATCHED, &mut take)
+    }
+
+    /// Its schemas, and a warning about those that are left out. This blocks.
+    ///
+    /// # Errors
+    /// Fails if the backup is damaged.
+    #[doc(hidden)]
+    pub fn schemas(&self) -> Result<(Schemas, Option<String>), ReadError> {
+        schemas::of_backup(&*self.backup, &self.picture, &UNWATCHED)
     }
 
     /// Takes deleted records out of the numbers of some topics, reading at most `most_bytes`. Returns a warning about those that

@@ -2,4 +2,5 @@
 
 pub(crate) mod comparison;
 pub(crate) mod replay;
+pub(crate) mod schemas;
 pub(crate) mod topics;

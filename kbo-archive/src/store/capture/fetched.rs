@@ -49,6 +49,11 @@ pub(super) fn batches(mut rest: &[u8]) -> impl Iterator<Item = Option<Batch<'_>>
     })
 }
 
+/// The bytes of each, as far as they are batches.
+pub fn whole_batches(answer: &[u8]) -> impl Iterator<Item = &[u8]> {
+    batches(answer).map_while(|batch| Some(batch?.bytes))
+}
+
 pub(super) fn no_batch(name: &PartitionName, offset: i64) -> Error {
     Error::Damaged(format!("{name} has no record batch at offset {offset}"))
 }

@@ -26,6 +26,8 @@ use crate::format::writer::memory::Entries;
 const SEGMENT: usize = 16 << 20;
 /// At least so many brokers are registered, so that tests can create topics with the usual replication factor.
 const BROKERS: i32 = 3;
+/// The file with the schemas, beside the folders of the partitions.
+pub const SCHEMAS_FILE: &str = "schemas.json";
 
 /// Takes the topics one after the other.
 pub struct LogDir<'a, 'b> {
@@ -38,6 +40,8 @@ pub struct LogDir<'a, 'b> {
     starts: Offsets,
     ends: Offsets,
     segment: Vec<u8>,
+    /// The content of [`SCHEMAS_FILE`], if the capture is to have it.
+    pub schemas: Option<Vec<u8>>,
 }
 
 /// Takes the batches of a partition, in their order.
@@ -82,6 +86,7 @@ impl<'a, 'b> LogDir<'a, 'b> {
             starts: Offsets::default(),
             ends: Offsets::default(),
             segment: vec![],
+            schemas: None,
         }
     }
 
@@ -178,6 +183,9 @@ impl<'a, 'b> LogDir<'a, 'b> {
             .file("log-start-offset-checkpoint", self.starts.text().as_bytes())?;
         self.entries
             .file("replication-offset-checkpoint", self.ends.text().as_bytes())?;
+        if let Some(schemas) = &self.schemas {
+            self.entries.file(SCHEMAS_FILE, schemas)?;
+        }
         let properties = format!("version=1\nnode.id=1\ncluster.id={}\n", id_text(self.cluster));
         self.entries
             .file("meta.properties", properties.as_bytes())

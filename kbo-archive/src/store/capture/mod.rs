@@ -1,6 +1,6 @@
 //! Writes a capture: what a client has read of a cluster, as the export of one node that never ran.
 //!
-//! Its manifest has the format 4, which no store takes, and one archive of data. `log_dir` says what is in there. The manifest must come
+//! Its manifest has the format 4, or 5 with schemas, which no store takes. It has one archive of data, and `log_dir` says what is in there. The manifest must come
 //! first in the file, and is known last. So the archive begins at a fixed place, and the manifest is filled up with line feeds. Until it is
 //! written, the file begins with zeros, and no reader takes it for a backup.
 
@@ -10,23 +10,23 @@ mod spool;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+pub use fetched::whole_batches;
 use jiff::Timestamp;
 use kbo_core::ids::{BackupId, InvalidId};
 use kbo_core::inventory::{Dataset, Role};
 use kbo_core::manifest::{
-    ArchiveRecord, BackupKind, CAPTURE_FORMAT, CapturedSource, Consistency, Manifest, NodeRecord,
+    ArchiveRecord, BackupKind, CAPTURE_FORMAT, CapturedSource, Consistency, Manifest, NodeRecord, SCHEMAS_FORMAT,
 };
 use kbo_core::ports::store::StoreError;
 use kbo_core::ports::whole::{MANIFEST, SUMS, checksums};
 use kbo_disk::error::Error;
 use kbo_disk::hash;
 use kbo_disk::write_behind::Appender;
-pub use log_dir::{LogDir, PartitionLog};
+pub use log_dir::{LogDir, PartitionLog, SCHEMAS_FILE};
 pub use spool::{Spool, Spooled};
 
 use super::document::print_manifest;
@@ -43,8 +43,6 @@ pub struct CaptureFile {
     unfinished: Unfinished,
     path: PathBuf,
     force: bool,
-    /// Whether the source is a branch.
-    pub is_of_branch: bool,
 }
 
 impl CaptureFile {
@@ -65,7 +63,6 @@ impl CaptureFile {
             unfinished,
             path: path.to_owned(),
             force,
-            is_of_branch: false,
         })
     }
 
@@ -74,12 +71,11 @@ impl CaptureFile {
         Spool::new(self.unfinished.temp.with_file_name("."))
     }
 
-    /// Writes what `fill` puts into the log dir, and gives the file its name. `settings` are those of the source's brokers. Returns its
-    /// manifest and its size.
+    /// Writes what `fill` puts into the log dir, and gives the file its name. Returns its manifest and its size.
     pub fn write<E: From<Error> + From<StoreError>>(
         self,
         begun: Timestamp,
-        settings: BTreeMap<String, String>,
+        source: CapturedSource,
         fill: impl FnOnce(&mut LogDir<'_, '_>) -> Result<(), E>,
     ) -> Result<(Manifest, u64), E> {
         let (Unfinished { file, temp, .. }, path) = (&self.unfinished, &self.path);
@@ -87,14 +83,14 @@ impl CaptureFile {
         file.seek(SeekFrom::Start(HEAD as u64)).map_err(failed("write", path))?;
         let mut manifest =
             manifest(begun, &log_dir::id_text(cluster)).map_err(|error| format(path, error.to_string()))?;
-        manifest.source = Some(CapturedSource {
-            settings,
-            is_branch: self.is_of_branch,
-        });
+        manifest.source = Some(source);
         let mut archive = Appender::new(file);
         let report = memory::write::<E>(&mut archive, &temp.with_extension("list"), begun, |entries| {
             let mut dir = LogDir::new(entries, cluster, begun);
             fill(&mut dir)?;
+            if dir.schemas.is_some() {
+                manifest.format = SCHEMAS_FORMAT;
+            }
             Ok(dir.finish()?)
         })?;
         if let Some(damage) = report.damage.first() {

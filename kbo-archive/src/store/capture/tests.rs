@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::topics::PartitionName;
 use kbo_kafka::files::encoding::record;
 use kbo_kafka::files::records::records_of;
@@ -117,7 +118,7 @@ fn captured(
     let path = folder.path().join("seed.tar");
     let file = CaptureFile::create(&path, false).unwrap();
     let spool = file.spool().unwrap();
-    let written = file.write::<Failure>(Timestamp::UNIX_EPOCH, BTreeMap::new(), |dir| {
+    let written = file.write::<Failure>(Timestamp::UNIX_EPOCH, CapturedSource::default(), |dir| {
         dir.topic("t", [1; 16], 1, BTreeMap::new());
         let mut log = dir.partition(0, offsets)?;
         fill(spool, &mut log)?;

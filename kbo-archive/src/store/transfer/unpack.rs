@@ -10,7 +10,7 @@ use std::thread;
 
 use bytes::Bytes;
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::{ArchiveRecord, CAPTURE_FORMAT, Manifest, OLDEST_FORMAT, Sha256};
+use kbo_core::manifest::{ArchiveRecord, Manifest, OLDEST_FORMAT, Sha256};
 use kbo_core::ports::clock::now;
 use kbo_core::ports::store::{Pin, StoreError, Stored};
 use kbo_core::text::counted;
@@ -75,7 +75,7 @@ pub fn unpack(
         transfer,
     };
     let (manifest, text, _) = tar.manifest(receiver.pin())?;
-    if manifest.format == CAPTURE_FORMAT {
+    if manifest.is_capture() {
         return Err(StoreError::Unsupported {
             path: LABEL.to_owned(),
             why: document::other_format(manifest.format),

@@ -6,10 +6,8 @@ use std::io::{self, Write};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kbo::cli::backups::Record;
+use kbo::cli::schemas::{LineWriter, Rendered, Side};
 
-use super::exact;
-
-pub(super) const HEAD: &str = "partition,offset,timestamp,key,value,headers";
 /// What precedes bytes that are not text.
 const BASE64: &str = "base64:";
 
@@ -22,38 +20,65 @@ pub(super) enum Cells {
     Raw,
 }
 
+pub(super) fn head(lines: &LineWriter<'_>) -> String {
+    let ids = lines.decoder.as_ref().map_or("", |_| ",key_schema_id,value_schema_id");
+    format!("partition,offset,timestamp,key,value,headers{ids}")
+}
+
 /// Writes a line without its end.
-pub(super) fn write(out: &mut impl Write, partition: i32, record: &Record<'_>, cells: Cells) -> io::Result<()> {
-    let time = record.timestamp.map(exact).unwrap_or_default();
-    write!(out, "{partition},{},{time}", record.offset)?;
+pub(super) fn write(
+    out: &mut impl Write,
+    lines: &mut LineWriter<'_>,
+    partition: i32,
+    record: &Record<'_>,
+    cells: Cells,
+) -> io::Result<()> {
+    let mut text = format!("{partition},{},", record.offset).into_bytes();
+    record
+        .timestamp
+        .into_iter()
+        .for_each(|time| lines.write_time(&mut text, time));
+    out.write_all(&text)?;
+    let (mut ids, mut is_undecoded) = (String::new(), false);
+    for side in Side::BOTH {
+        text.clear();
+        let mut rendered = lines.render(record, side, &mut text);
+        is_undecoded |= matches!(rendered, Rendered::Bytes(_));
+        ids.extend(lines.decoder.as_ref().map(|_| ','));
+        if let Rendered::Decoded(id) = rendered {
+            ids += &id.to_string();
+            rendered = Rendered::plain(Some(&text));
+        }
+        write_cell(out, &cells.text(rendered))?;
+    }
+    lines.undecoded += u64::from(is_undecoded);
     let mut headers = String::new();
     for (name, value) in &record.headers {
         if !headers.is_empty() {
             headers.push(';');
         }
-        headers.extend([&*String::from_utf8_lossy(name), "=", &*cells.text(*value)]);
+        headers.extend([
+            &*String::from_utf8_lossy(name),
+            "=",
+            &*cells.text(Rendered::plain(*value)),
+        ]);
     }
     if cells == Cells::Guarded && is_formula(headers.trim_start_matches('\'')) {
         headers.insert(0, '\'');
     }
-    write_cell(out, &cells.text(record.key))?;
-    write_cell(out, &cells.text(record.value))?;
-    write_cell(out, &headers)
+    write_cell(out, &headers)?;
+    out.write_all(ids.as_bytes())
 }
 
 impl Cells {
-    fn text(self, bytes: Option<&[u8]>) -> Cow<'_, str> {
-        let Some(bytes) = bytes else { return "".into() };
-        match std::str::from_utf8(bytes) {
-            Ok(text) if self == Self::Raw => text.into(),
-            Ok(text) if needs_apostrophe(text) => format!("'{text}").into(),
+    fn text(self, rendered: Rendered<'_>) -> Cow<'_, str> {
+        match rendered {
+            Rendered::Null | Rendered::Decoded(_) => "".into(),
             // An empty cell is null.
-            Ok(text) if !text.is_empty() => text.into(),
-            _ => {
-                let mut text = BASE64.to_owned();
-                STANDARD.encode_string(bytes, &mut text);
-                text.into()
-            }
+            Rendered::Text("") if self == Self::Guarded => BASE64.into(),
+            Rendered::Text(text) if self == Self::Guarded && needs_apostrophe(text) => format!("'{text}").into(),
+            Rendered::Text(text) | Rendered::Json(text) => text.into(),
+            Rendered::Bytes(bytes) => (BASE64.to_owned() + &STANDARD.encode(bytes)).into(),
         }
     }
 }
@@ -89,7 +114,7 @@ mod tests {
 
     fn line(record: &Record<'_>, cells: Cells) -> String {
         let mut line = vec![];
-        write(&mut line, 3, record, cells).unwrap();
+        write(&mut line, &mut LineWriter::new(None), 3, record, cells).unwrap();
         String::from_utf8(line).unwrap()
     }
 

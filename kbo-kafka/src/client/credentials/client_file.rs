@@ -3,7 +3,6 @@
 //! kbo logs in as the same principal as those would, or not at all. Nothing of a broker's own settings is used.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use kbo_core::config::Mechanism;
 use kbo_core::ports::endpoints::{ClientEndpoint, KeyPair, Trust};
@@ -15,8 +14,7 @@ use super::bearer::{self, HANDLER, lacking, unfollowed};
 use super::source::{Source, as_saved};
 use super::{librdkafka, own, stores};
 use crate::client::jaas::{self, Jaas};
-use crate::settings::properties::SecretProperties;
-use crate::settings::surroundings::{EngineFiles, MAX_FILE, Surroundings};
+use crate::settings::surroundings::MAX_FILE;
 
 const MODULES: [&str; 4] = [
     "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -32,8 +30,10 @@ const OF_MSK: &str = "software.amazon.msk.auth.iam.IAM";
 pub struct ClientFile {
     /// The given brokers, or else its `bootstrap.servers`.
     pub brokers: Vec<String>,
-    tls: Option<Trust>,
-    sasl: Option<Sasl>,
+    pub(super) tls: Option<Trust>,
+    pub(super) sasl: Option<Sasl>,
+    /// The keys for a Schema Registry are only read if one is used.
+    pub(super) source: Option<Source>,
 }
 
 impl ClientFile {
@@ -92,7 +92,12 @@ impl ClientFile {
         let sasl = has_sasl
             .then(|| sasl(&mut source, is_javas, token_command, keys))
             .transpose()?;
-        Ok(Self { brokers, tls, sasl })
+        Ok(Self {
+            brokers,
+            tls,
+            sasl,
+            source: Some(source),
+        })
     }
 
     /// Its login at an address.
@@ -134,18 +139,8 @@ pub fn brokers_in(list: &str, default_port: Option<u16>) -> Option<Vec<String>> 
 
 /// Also tells whether the file is for Java.
 fn open(path: Option<&Path>) -> Result<(Source, bool), NodeError> {
-    let env = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let here = Surroundings {
-        config_dir: None,
-        env: env.collect(),
-        locate: Arc::new(|path| Some(path.into())),
-        lent: EngineFiles::default(),
-    };
     let Some(path) = path else {
-        return Ok((
-            Source::new("the command line".to_owned(), SecretProperties::default(), here),
-            true,
-        ));
+        return Ok((Source::of_command_line(), true));
     };
     let (name, bytes) = (
         path.display().to_string(),
@@ -158,14 +153,14 @@ fn open(path: Option<&Path>) -> Result<(Source, bool), NodeError> {
             "{name} has no properties of a client: it may be a keystore or a certificate"
         )));
     }
-    let source = Source::new(name, as_saved(&bytes), here);
+    let source = Source::here(name, as_saved(&bytes));
     match text.filter(|_| librdkafka::is_meant(source.keys())) {
         Some(text) => Ok((source.beside(librdkafka::parse(&text)), false)),
         None => Ok((source, true)),
     }
 }
 
-fn trust(source: &mut Source, is_javas: bool) -> Result<Trust, NodeError> {
+pub(super) fn trust(source: &mut Source, is_javas: bool) -> Result<Trust, NodeError> {
     refuse(
         source,
         &["ssl.engine.factory.class", "ssl.crl.location", "ssl.engine.location"],

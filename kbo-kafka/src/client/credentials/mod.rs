@@ -9,6 +9,7 @@ mod bearer;
 mod client_file;
 mod librdkafka;
 mod own;
+mod registry;
 mod source;
 mod stores;
 
@@ -18,6 +19,7 @@ pub use client_file::{ClientFile, brokers_in};
 use kbo_core::config::Mechanism;
 use kbo_core::ports::login::{Proof, Sasl};
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
+pub use registry::{RegistryLogin, RegistryProof};
 use source::Source;
 
 use super::jaas;

@@ -1,12 +1,13 @@
 //! Properties that refer to stores and passwords, with access to the files they name.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use zeroize::Zeroizing;
 
 use crate::settings::properties::SecretProperties;
-use crate::settings::surroundings::{Surroundings, read};
+use crate::settings::surroundings::{EngineFiles, Surroundings, read};
 use crate::settings::{properties, provider};
 
 /// Size limit in bytes. Properties files have a few KiB.
@@ -30,6 +31,32 @@ impl Source {
             surroundings,
             prefix: None,
         }
+    }
+
+    /// Properties that name the files and variables of this process.
+    pub(super) fn here(what: String, properties: SecretProperties) -> Self {
+        let env = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let here = Surroundings {
+            config_dir: None,
+            env: env.collect(),
+            locate: Arc::new(|path| Some(path.into())),
+            lent: EngineFiles::default(),
+        };
+        Self::new(what, properties, here)
+    }
+
+    pub(super) fn of_command_line() -> Self {
+        Self::here("the command line".to_owned(), SecretProperties::default())
+    }
+
+    /// The chosen ones of the keys with its prefix, without that, and the providers of their values.
+    pub(super) fn below_prefix(&self, is_chosen: impl Fn(&str) -> bool) -> Self {
+        let entries = self.properties.entries().filter_map(|(key, value)| {
+            let own = key.strip_prefix(self.prefix.as_deref()?).filter(|key| is_chosen(key));
+            let key = own.or(key.starts_with("config.providers").then_some(key))?;
+            Some((key.to_owned(), value.to_owned()))
+        });
+        self.beside(SecretProperties::new(entries.collect()))
     }
 
     pub(super) fn with_prefix(mut self, prefix: String) -> Self {

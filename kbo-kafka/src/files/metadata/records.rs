@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
     }
 
     /// ZigZag-encoded, as in record batches.
-    pub(crate) fn signed(&mut self) -> Result<i64, Malformed> {
+    pub fn signed(&mut self) -> Result<i64, Malformed> {
         let value = self.unsigned()?;
         Ok((value >> 1).cast_signed() ^ -((value & 1).cast_signed()))
     }

@@ -1,5 +1,8 @@
 //! The port of a branch. Clients reach Kafka through it, so the host knows when a branch is idle, and no client reaches one that is
 //! not proven yet or is removed.
+//!
+//! The first byte of a connection shows whether it is meant for the Schema Registry. So that needs no port of its own, and shares all
+//! that holds for this one: who gets in, the networks, the reset and the end.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -10,6 +13,7 @@ use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::NodeError;
+use kbo_schemas::SchemaRegistry;
 use parking_lot::Mutex;
 
 use super::{cannot, peer};
@@ -42,6 +46,7 @@ struct Traffic {
 /// Where a gate leads.
 struct Target {
     kafka: SocketAddr,
+    schema_registry: Arc<SchemaRegistry>,
     /// The only users whose clients get there.
     users: Option<Vec<u32>>,
     before_answer: Box<dyn Fn() + Send + Sync>,
@@ -113,11 +118,13 @@ impl Gate {
     pub(crate) fn open(
         &self,
         kafka: SocketAddr,
+        schema_registry: &Arc<SchemaRegistry>,
         users: Option<Vec<u32>>,
         before_answer: impl Fn() + Send + Sync + 'static,
     ) -> Result<bool, NodeError> {
         let target = Arc::new(Target {
             kafka,
+            schema_registry: Arc::clone(schema_registry),
             users,
             before_answer: Box::new(before_answer),
             is_replaced: AtomicBool::new(false),
@@ -185,9 +192,47 @@ impl Traffic {
                 return Ok(());
             }
         }
-        let kafka = TcpStream::connect(target.kafka)?;
-        client.set_nodelay(true).and(kafka.set_nodelay(true))?;
         self.clients.lock().0 += 1;
+        let carried = self.first_byte(client, target).and_then(|first| match first {
+            Some(first) if SchemaRegistry::is_meant_by(first) => target
+                .schema_registry
+                .serve(client.try_clone()?, &|| self.has_left(target)),
+            Some(_) => self.carry_to_kafka(client, target),
+            None => Ok(()),
+        });
+        let mut clients = self.clients.lock();
+        *clients = (clients.0 - 1, Instant::now());
+        carried
+    }
+
+    /// Whether the gate no longer leads there.
+    fn has_left(&self, target: &Target) -> bool {
+        self.is_closed.load(Ordering::SeqCst) || target.is_replaced.load(Ordering::SeqCst)
+    }
+
+    /// `None` if the client or the gate has left before it. The byte stays to be read.
+    fn first_byte(&self, client: &TcpStream, target: &Target) -> io::Result<Option<u8>> {
+        client
+            .set_nodelay(true)
+            .and(client.set_read_timeout(Some(Duration::from_millis(200))))?;
+        let mut first = [0];
+        while !self.has_left(target) {
+            match client.peek(&mut first) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+                count => {
+                    return client
+                        .set_read_timeout(None)
+                        .and(count)
+                        .map(|count| (count > 0).then_some(first[0]));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn carry_to_kafka(&self, client: &TcpStream, target: &Target) -> io::Result<()> {
+        let kafka = TcpStream::connect(target.kafka)?;
+        kafka.set_nodelay(true)?;
         std::thread::scope(|scope| {
             let requests = Builder::new().spawn_scoped(scope, || {
                 self.pass(target, client, &kafka, &|| ());
@@ -199,8 +244,6 @@ impl Traffic {
             }
             let _ = (client.shutdown(Shutdown::Both), kafka.shutdown(Shutdown::Both));
         });
-        let mut clients = self.clients.lock();
-        *clients = (clients.0 - 1, Instant::now());
         Ok(())
     }
 
@@ -208,10 +251,7 @@ impl Traffic {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             before();
-            if self.is_closed.load(Ordering::SeqCst)
-                || target.is_replaced.load(Ordering::SeqCst)
-                || to.write_all(&buffer[..count]).is_err()
-            {
+            if self.has_left(target) || to.write_all(&buffer[..count]).is_err() {
                 return;
             }
         }
@@ -228,7 +268,11 @@ fn a_gate_stays_shut_if_somebody_has_knocked_while_its_kafka_started() {
         rustix::event::PollFlags::IN,
     )];
     rustix::event::poll(&mut arrival, None).unwrap();
-    assert!(!gate.open(kafka.local_addr().unwrap(), None, || ()).unwrap());
+    assert!(
+        !gate
+            .open(kafka.local_addr().unwrap(), &server.schema_registry, None, || ())
+            .unwrap()
+    );
     assert_eq!(client.read(&mut [0]).unwrap(), 0);
 }
 
@@ -240,12 +284,44 @@ fn a_gate_lets_in_only_the_named_users_and_says_whom_it_has_turned_away() {
     );
     let (gate, kafka) = (&server.gates[0], std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let address = kafka.local_addr().unwrap();
-    assert!(gate.open(address, Some(vec![own]), || ()).unwrap());
+    assert!(
+        gate.open(address, &server.schema_registry, Some(vec![own]), || ())
+            .unwrap()
+    );
     let mut client = TcpStream::connect(gate.address()).unwrap();
-    kafka.accept().unwrap().0.write_all(b"k").unwrap();
+    client.write_all(&[0]).unwrap();
+    let (mut broker, _) = kafka.accept().unwrap();
+    broker.write_all(b"k").unwrap();
     assert_eq!((client.read(&mut [0]).unwrap(), gate.turned_away()), (1, vec![]));
 
-    assert!(gate.open(address, Some(vec![own + 1]), || ()).unwrap());
+    assert!(
+        gate.open(address, &server.schema_registry, Some(vec![own + 1]), || ())
+            .unwrap()
+    );
     let mut client = TcpStream::connect(gate.address()).unwrap();
     assert_eq!((client.read(&mut [0]).unwrap(), gate.turned_away()), (0, vec![own]));
+}
+
+#[test]
+fn a_gate_leads_http_to_the_registry_until_it_is_reset_or_closed() {
+    let [old, new] = [(); 2].map(|()| super::server::Server::without_kafka());
+    let (gate, nowhere) = (&old.gates[0], (Ipv4Addr::LOCALHOST, 1).into());
+    let subjects = |mut client: &TcpStream| {
+        let (_, mut answer) = (client.write_all(b"GET /subjects HTTP/1.1\r\nHost: a\r\n\r\n"), [0; 999]);
+        let count = client.read(&mut answer).unwrap_or(0);
+        String::from_utf8_lossy(&answer[..count])
+            .lines()
+            .last()
+            .map(str::to_owned)
+    };
+    old.schema_registry
+        .answer("POST", "/subjects/a/versions", br#"{"schema":"\"int\""}"#);
+    assert!(gate.open(nowhere, &old.schema_registry, None, || ()).unwrap());
+    let first = TcpStream::connect(gate.address()).unwrap();
+    assert_eq!(subjects(&first).unwrap(), r#"["a"]"#);
+    assert!(gate.open(nowhere, &new.schema_registry, None, || ()).unwrap());
+    let second = TcpStream::connect(gate.address()).unwrap();
+    assert_eq!([subjects(&first), subjects(&second)], [None, Some("[]".to_owned())]);
+    gate.close();
+    assert_eq!(subjects(&second), None);
 }

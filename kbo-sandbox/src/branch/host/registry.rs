@@ -11,6 +11,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::restore::served::Expectation;
 use kbo_core::text::human;
 use kbo_node::data::partitions::Template;
+use kbo_schemas::Schemas;
 use kbo_transport::carriers::unique_tag;
 
 use super::gate::Gate;
@@ -52,6 +53,7 @@ pub(crate) struct Unpacked {
     pub(crate) cluster_id: ClusterId,
     pub(crate) settings: Settings,
     pub(crate) expectation: Expectation,
+    pub(crate) schemas: Arc<Schemas>,
     pub(crate) _folder: Scratch,
 }
 
@@ -115,13 +117,18 @@ impl Branch {
         wanted: BranchRequest,
         network: Option<String>,
     ) -> Self {
-        let endpoint = |gate: &Gate| Endpoint {
-            service: Service::Kafka,
-            address: gate.address().to_owned(),
-            network: gate.alias().map(|alias| alias.network.clone()).or(network.clone()),
-        };
+        let has_registry = wanted.with_registry || !server.schema_registry.schemas().is_empty();
+        let services = [(Service::Kafka, ""), (Service::SchemaRegistry, "http://")];
+        let mut endpoints = vec![];
+        for (service, scheme) in services.into_iter().take(1 + usize::from(has_registry)) {
+            endpoints.extend(server.gates.iter().map(|gate| Endpoint {
+                service,
+                address: format!("{scheme}{}", gate.address()),
+                network: gate.alias().map(|alias| alias.network.clone()).or(network.clone()),
+            }));
+        }
         let info = BranchInfo {
-            endpoints: server.gates.iter().map(endpoint).collect(),
+            endpoints,
             name: format!("{}-{:.8}", wanted.prefix, unique_tag()),
             address: server.gates[0].address().to_owned(),
             alias: wanted.alias.clone(),

@@ -13,6 +13,7 @@ use kbo_core::restore::served::Served;
 use kbo_kafka::client::Client;
 use kbo_kafka::client::admin::{BROKER, Broker, TOPIC};
 use kbo_kafka::files::metadata;
+use kbo_schemas::SchemaRegistry;
 use kbo_transport::carriers::unique_tag;
 use parking_lot::Mutex;
 
@@ -21,7 +22,7 @@ use super::jvm::{Java, Jvm};
 use super::registry::Unpacked;
 use super::settings::{MIN_ISR, is_before_3_8};
 use super::{cannot, deleted};
-use crate::branch::{Adaptations, BranchRequest, Overruled, ROOT};
+use crate::branch::{Adaptations, BranchRequest, Overruled, ROOT, Settled};
 use crate::drill::setup::{Properties, text};
 
 /// Time between two questions to a Kafka that is about to give the right answer.
@@ -37,6 +38,7 @@ pub(crate) struct Server {
     pub(crate) warnings: Vec<String>,
     /// The settings that the user has asked for.
     pub(crate) asked: Properties,
+    pub(crate) schema_registry: Arc<SchemaRegistry>,
     adaptations: Arc<Mutex<Adaptations>>,
     folder: PathBuf,
     /// Where the gates lead.
@@ -59,6 +61,7 @@ impl Server {
             served: Served::default(),
             warnings: vec![],
             asked: wanted.settings.clone(),
+            schema_registry: Arc::new(SchemaRegistry::new(Arc::clone(&backup.schemas))),
             adaptations: Arc::default(),
             folder: Path::new(ROOT).join(unique_tag()),
             listeners: [kafka, second],
@@ -131,16 +134,17 @@ impl Server {
                         *seen = size;
                     }
                 };
-                Ok(is_open && gate.open(kafka, wanted.users.clone(), before_answer)?)
+                Ok(is_open && gate.open(kafka, &self.schema_registry, wanted.users.clone(), before_answer)?)
             })
     }
 
-    /// Work that waits until the broker shows all that the controller has acknowledged, and then returns what kbo has changed.
+    /// Work that waits until the broker shows all that the controller has acknowledged, and then returns what no client can read.
     ///
     /// The broker applies changes in their order. So it has all once it shows a further one, which makes no difference to any client.
-    pub(crate) fn settling(&self, patience: Duration) -> impl FnOnce() -> Result<Adaptations, NodeError> + use<> {
+    pub(crate) fn settling(&self, patience: Duration) -> impl FnOnce() -> Result<Settled, NodeError> + use<> {
         const MARK: &str = "max.connection.creation.rate";
         let (broker, adaptations) = (Client::at(self.listeners[0]), Arc::clone(&self.adaptations));
+        let schema_registry = Arc::clone(&self.schema_registry);
         // Each mark makes the log longer, so none is like the last.
         let value =
             (u64::from(i32::MAX.cast_unsigned()) - metadata_size(&self.folder.join("data")) % (1 << 30)).to_string();
@@ -164,7 +168,10 @@ impl Server {
                 }
                 std::thread::sleep(PAUSE);
             }
-            Ok(adaptations.lock().clone())
+            Ok(Settled {
+                adaptations: adaptations.lock().clone(),
+                schemas: Arc::unwrap_or_clone(schema_registry.schemas()),
+            })
         }
     }
 
@@ -192,6 +199,7 @@ impl Server {
             served: Served::default(),
             warnings: vec![],
             asked: Properties::new(),
+            schema_registry: Arc::new(SchemaRegistry::new(Arc::default())),
             adaptations: Arc::default(),
             folder: PathBuf::new(),
             listeners: [address; 2],

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use kbo_archive::topics::Blueprint;
 use kbo_core::ids::NodeName;
 use kbo_core::inventory::Dataset;
-use kbo_core::manifest::{CAPTURE_FORMAT, Manifest};
+use kbo_core::manifest::Manifest;
 use kbo_core::ports::node::{NodeError, NodeErrorKind, StageRequest};
 use kbo_node::data::partitions::Template;
+use kbo_schemas::Schemas;
 use kbo_transport::carriers::unique_tag;
 use serde_json::{Value, json};
 
@@ -31,7 +32,7 @@ use crate::branch::ports::pool::Shortage;
 use crate::branch::proxy::Route;
 use crate::branch::proxy::server::await_lifeline;
 use crate::branch::{
-    Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, Purpose, ROOT,
+    Adaptations, BranchInfo, BranchRequest, Demand, HostAddress, IMAGE_DATA, IMAGE_PORT, Order, Purpose, ROOT, Settled,
     TemplateInfo, allowed,
 };
 use crate::drill::setup::Properties;
@@ -128,7 +129,7 @@ impl Holder for Session<'_> {
                     .and_modify(|(_, reserved)| *reserved = bytes);
                 Value::Null
             }
-            Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2)?),
+            Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2, parts.3)?),
             Order::Demand(host_address) => json!(self.demand(&host_address).map_err(cannot("open a port"))?),
             Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
             Order::Start(wanted, host_address) => json!(self.start(wanted, &host_address)?),
@@ -195,7 +196,13 @@ impl<'a> Session<'a> {
         false
     }
 
-    fn seal(&mut self, manifest: &Manifest, blueprint: Blueprint, purpose: Purpose) -> Result<(), NodeError> {
+    fn seal(
+        &mut self,
+        manifest: &Manifest,
+        blueprint: Blueprint,
+        schemas: Schemas,
+        purpose: Purpose,
+    ) -> Result<(), NodeError> {
         let (folder, mut template) = self.draft.take().ok_or_else(|| failed("no template is being made"))?;
         let Blueprint {
             mut metadata,
@@ -213,10 +220,13 @@ impl<'a> Session<'a> {
         warnings.extend(applications::isolate(&mut template, &mut expectation, purpose)?);
         if purpose.is_image {
             template.drop_deleted()?;
+            if !schemas.is_empty() {
+                warnings.push("an image has no Schema Registry, so clients do not get the schemas of its source; a branch has one".to_owned());
+            }
         }
         // The configuration has keys and passwords, so it goes as soon as it is read.
         let nodes = Scratch(folder.0.join("nodes"));
-        let is_capture = manifest.format == CAPTURE_FORMAT;
+        let is_capture = manifest.is_capture();
         let broker = manifest.nodes.iter().find(|node| node.role.is_broker() && !is_capture);
         let config = broker.map(|node| setup::configuration(&nodes.0, manifest, node, &mut warnings));
         let own = setup::own_properties(&config.unwrap_or_default());
@@ -255,6 +265,7 @@ impl<'a> Session<'a> {
                 .ok_or_else(|| failed("the backup has no cluster id"))?,
             settings,
             expectation,
+            schemas: Arc::new(schemas.checked().map_err(|error| failed(&error.to_string()))?),
             _folder: folder,
         });
         let _ = self.socket.set_read_timeout(None);
@@ -369,7 +380,7 @@ impl<'a> Session<'a> {
         Ok(branch.info())
     }
 
-    fn settle(&self) -> Result<Adaptations, NodeError> {
+    fn settle(&self) -> Result<Settled, NodeError> {
         let registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
         let settling = branch.map(|branch| branch.server.settling(branch.wanted.patience));

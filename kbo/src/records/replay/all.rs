@@ -39,14 +39,7 @@ impl Contents {
             for (name, topic) in picture.topics.iter().filter(|(name, _)| topics.contains(*name)) {
                 let (mut is_connects, mut seen) = (false, 0);
                 if topic.partitions.len() == 1 && has_policy(&topic.config, "compact") {
-                    let chosen = Chosen {
-                        topic: name.clone(),
-                        partition: None,
-                        offsets: 0..i64::MAX,
-                        times: None,
-                        key: None,
-                        committed_only: false,
-                    };
+                    let chosen = Chosen::all_of(name);
                     cat(&*backup, &picture, &chosen, &watch, &mut |_, record: &Record<'_>| {
                         (is_connects, seen) = (is_connects || is_record_of_connect(record), seen + 1);
                         Ok(seen < SAMPLE)

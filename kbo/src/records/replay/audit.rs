@@ -112,7 +112,7 @@ impl Replayer<'_> {
             }
             Ok(found.len() < places.len())
         };
-        cat(self.backup, &contents, &self.chosen(), &watch, &mut take)?;
+        cat(self.backup, &contents, &self.replay.chosen(), &watch, &mut take)?;
         Ok(found)
     }
 

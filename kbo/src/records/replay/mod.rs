@@ -6,6 +6,7 @@ mod groups;
 mod map;
 mod retention;
 mod run;
+mod schemas;
 mod sending;
 mod settings;
 mod tail;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 pub(crate) use kbo_archive::topics::Opened;
-use kbo_archive::topics::{Watch, find_decided};
+use kbo_archive::topics::{Chosen, Watch, find_decided};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::report::Outcome;
@@ -62,6 +63,11 @@ pub struct Replay {
     pub existing: Existing,
     /// The folder for offset maps; `None` for `.kbo/replays` in the store.
     pub maps: Option<PathBuf>,
+    /// The address of the target's Schema Registry, in place of that in the client's file. Records that name schemas go into another
+    /// cluster than their own only if it has the same schemas at the same ids.
+    pub schema_registry: Option<String>,
+    /// Whether that is known, so that no registry is asked.
+    pub same_schemas: bool,
 }
 
 impl Replay {
@@ -237,6 +243,7 @@ pub(crate) async fn run_each(
             .iter()
             .map(|replay| replay.check(&contents))
             .collect::<Result<Vec<_>, _>>()?;
+        schemas::check(&replays, (&*backup, &contents), &target, &reading)?;
         let mut reports: Vec<Replayed> = vec![];
         for (replay, topic) in replays.iter().zip(topics) {
             if reports.last().is_some_and(|last| last.failure.is_some()) {
@@ -340,6 +347,17 @@ impl Replay {
     #[doc(hidden)]
     pub fn reads(&self, partition: i32) -> bool {
         self.partition.is_none_or(|wanted| wanted == partition)
+    }
+
+    /// The records of the topic that are replayed, in all its partitions.
+    fn chosen(&self) -> Chosen {
+        let Self { since, until, .. } = *self;
+        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
+        Chosen {
+            times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
+            committed_only: true,
+            ..Chosen::all_of(&self.topic)
+        }
     }
 
     fn target(&self) -> &str {

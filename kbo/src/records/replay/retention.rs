@@ -50,7 +50,7 @@ impl Replayer<'_> {
     /// The backup's settings of the topic, without a hold that was in force then.
     pub(super) fn original_settings(&self) -> Settings {
         let mut settings = self.topic.config.clone();
-        if self.backup.manifest().format == kbo_core::manifest::CAPTURE_FORMAT {
+        if self.backup.manifest().is_capture() {
             kbo_kafka::settings::portable::of_topic(&mut settings);
         }
         let mut holds = self.backup.manifest().holds.iter();
@@ -118,7 +118,7 @@ impl Replayer<'_> {
     fn oldest(&self) -> Option<i64> {
         let earliest = self.replicas().filter_map(|replica| replica.earliest);
         let earliest = earliest.filter(|time| *time >= 0).min()?;
-        let times = self.chosen().times.unwrap_or(i64::MIN..i64::MAX);
+        let times = self.replay.chosen().times.unwrap_or(i64::MIN..i64::MAX);
         Some(earliest.max(times.start)).filter(|oldest| *oldest < times.end)
     }
 
@@ -127,7 +127,7 @@ impl Replayer<'_> {
         let Some(oldest) = self.oldest().filter(|oldest| *oldest < time) else {
             return Ok(false);
         };
-        let chosen = self.chosen();
+        let chosen = self.replay.chosen();
         let until = chosen.times.as_ref().map_or(time, |times| times.end.min(time));
         let chosen = Chosen {
             times: Some(oldest..until),
@@ -155,7 +155,11 @@ impl Replayer<'_> {
             Some(count) => bytes.checked_div(count.unsigned_abs().into())?,
             None => self.replicas().map(|replica| replica.bytes).max()?,
         };
-        self.chosen().times.is_none().then(|| before.saturating_add(added))
+        self.replay
+            .chosen()
+            .times
+            .is_none()
+            .then(|| before.saturating_add(added))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use jiff::Timestamp;
-use kbo_archive::topics::{Chosen, Opened, Watch, cat};
+use kbo_archive::topics::{Opened, Watch, cat};
 use kbo_core::run::report::Outcome;
 use kbo_core::text::{agreeing, counted};
 use kbo_core::topics::{ClusterContents, Codec, Topic};
@@ -166,26 +166,12 @@ impl Replayer<'_> {
             progress: &|_, _| {},
             cancel: &has_ended,
         };
-        let chosen = self.chosen();
+        let chosen = self.replay.chosen();
         // Stores differ in the order of partitions, so those that go into one are read one by one.
         let mut passes = share.chunks(self.replay.partitions.map_or(share.len(), |_| 1));
         let read = passes.try_for_each(|some| cat(self.backup, &self.only(some), &chosen, &watch, &mut take));
         sending.lock().attempt(|_| Ok(read?));
         times
-    }
-
-    /// The records of the topic that are replayed.
-    pub(super) fn chosen(&self) -> Chosen {
-        let Replay { since, until, .. } = *self.replay;
-        let time = |time: Option<Timestamp>, open| time.map_or(open, Timestamp::as_millisecond);
-        Chosen {
-            topic: self.replay.topic.clone(),
-            partition: None,
-            offsets: 0..i64::MAX,
-            times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
-            key: None,
-            committed_only: true,
-        }
     }
 
     /// The backup as if it had only these partitions of the topic, and their open transactions had ended: aborted, unless their commit

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::cancel::Cancel;
 use kbo_core::run::report::chain;
+use kbo_kafka::client::credentials::ClientFile;
 use kbo_kafka::remote::Remote;
 use tokio::runtime::Handle;
 
@@ -17,6 +18,8 @@ use crate::{Cluster, Error};
 pub struct Target {
     pub(crate) remote: Remote,
     pub(super) cancel: Cancel,
+    /// It may name a Schema Registry.
+    pub(super) file: ClientFile,
     /// The cluster whose store records holds, and the runtime in which it was opened; `None` if kbo has only addresses.
     home: Option<(Cluster, Handle)>,
 }
@@ -36,6 +39,7 @@ impl Target {
         Ok(Self {
             remote: cluster.enter(enter).await?,
             cancel: cluster.cancel().clone(),
+            file: ClientFile::default(),
             home: Some((cluster.clone(), Handle::current())),
         })
     }
@@ -65,6 +69,7 @@ impl Target {
             Ok(Self {
                 remote,
                 cancel,
+                file,
                 home: None,
             })
         })

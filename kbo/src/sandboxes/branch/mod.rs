@@ -19,7 +19,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 #[doc(inline)]
 pub use kbo_sandbox::branch::BranchInfo;
 pub use kbo_sandbox::branch::{BranchList, BranchState};
-use kbo_sandbox::branch::{BranchRequest, Host, Network, Owner, Purpose, objection};
+use kbo_sandbox::branch::{BranchRequest, Host, Network, Owner, Purpose, Service, objection};
 pub use list::Branches;
 pub(crate) use template::Origin;
 use tokio::sync::Mutex;
@@ -60,6 +60,8 @@ pub struct Branching {
     pub connect_configs: bool,
     /// Whether every user of this machine may connect, even if only its owner may read the source.
     pub all_users: bool,
+    /// Whether it offers its Schema Registry even if its source has no schemas. A new id there may be one that old records name.
+    pub with_registry: bool,
 }
 
 impl Default for Branching {
@@ -76,6 +78,7 @@ impl Default for Branching {
             settings: BTreeMap::new(),
             connect_configs: false,
             all_users: false,
+            with_registry: false,
         }
     }
 }
@@ -92,6 +95,22 @@ impl Branch {
     /// `HOST:PORT`, for `bootstrap.servers`. Clients need neither TLS nor a password.
     pub fn address(&self) -> &str {
         &self.info.address
+    }
+
+    /// The address of its own Schema Registry, for `schema.registry.url`.
+    ///
+    /// # Errors
+    /// Fails if its source is neither the empty seed nor has schemas, unless it was started [with one](Branching::with_registry).
+    pub fn schema_registry_url(&self) -> Result<&str, Error> {
+        let registry = self
+            .info
+            .endpoints
+            .iter()
+            .find(|one| one.service == Service::SchemaRegistry);
+        registry.map(|one| one.address.as_str()).ok_or_else(|| {
+            Error::usage("this branch offers no Schema Registry, because its seed has no schemas, and a new id could misread its old records")
+                .hint("capture the seed with --schema-registry URL, or start the branch with the option --with-registry if its records name no schemas")
+        })
     }
 
     /// Its name and its backup, and what it served at its start.
@@ -142,7 +161,7 @@ impl Branch {
         watch: impl Fn(DrillEvent<'_>) + Send + 'static,
     ) -> Result<Captured, Error> {
         let settling = async { self.host.lock().await.settle().await };
-        capture.adaptations = Some(unless_interrupted(&capture.cancel, settling).await?.map_err(failed)?);
+        capture.branch = Some(unless_interrupted(&capture.cancel, settling).await?.map_err(failed)?);
         capture.bootstrap = vec![self.address().to_owned()];
         capture.connect_configs |= self.has_connect_configs;
         capture.run(file, watch).await
@@ -236,6 +255,7 @@ impl Origin<'_> {
             keep: how.keep,
             is_last: matches!(self, Self::Backup(_, LIVE)),
             lets_expire: how.let_expire,
+            with_registry: how.with_registry || matches!(self, Self::File(seed) if seed.path().is_none()),
             patience: site.patience,
             ..addressed
         };

@@ -10,12 +10,14 @@ use kbo_core::manifest::ArchiveRecord;
 use kbo_core::orchestrator::{Settings, note};
 use kbo_core::ports::store::{BackupStore, StoreError};
 use kbo_core::ports::topics::StagedPartition;
+use kbo_core::topics::ClusterContents;
 use kbo_sandbox::branch::{Host, Hosts, Network, Owner, Purpose};
 
 use super::{Home, LIVE, failed};
 use crate::access::program::Program;
 use crate::access::transports::blocking;
 use crate::error::unless_interrupted;
+use crate::records::schemas;
 use crate::runs::serving::named_holdings;
 use crate::sandboxes::drill::preflight::{image, refuse_tiered};
 use crate::sandboxes::drill::{DrillEvent, Watcher, stage_request};
@@ -226,9 +228,12 @@ impl Source<'_> {
             };
             let nodes = named_holdings(&*opened, &watch)?;
             refuse_tiered(&nodes, "branch")?;
-            Ok::<_, Error>(Blueprint::of(&*opened, nodes, &watch)?)
+            let (schemas, warning) = schemas::of_backup(&*opened, &ClusterContents::of(nodes.clone()), &watch)?;
+            let mut blueprint = Blueprint::of(&*opened, nodes, &watch)?;
+            blueprint.warnings.extend(warning);
+            Ok::<_, Error>((blueprint, schemas))
         });
-        let (mut blueprint, manifest) = (
+        let ((mut blueprint, schemas), manifest) = (
             host.during(planning).await.map_err(failed)???,
             backup.manifest().without_companions(),
         );
@@ -274,7 +279,7 @@ impl Source<'_> {
             }
             before = before.saturating_add(share);
         }
-        host.seal(manifest, blueprint, purpose).await.map_err(failed)
+        host.seal(manifest, blueprint, schemas, purpose).await.map_err(failed)
     }
 }
 

@@ -7,15 +7,17 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use kbo_archive::store::capture::CaptureFile;
 use kbo_core::ids::BackupId;
+use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::endpoints::{ClientEndpoint, ClientEndpoints};
 use kbo_core::ports::store::StoreError;
 use kbo_core::text::{counted, human};
 use kbo_kafka::client::credentials::ClientFile;
 use kbo_kafka::remote::ClusterReader;
-use kbo_sandbox::branch::Adaptations;
+use kbo_sandbox::branch::Settled;
 use serde::Serialize;
 
 use super::reading::{Halt, Reading};
+use super::schemas::SchemaSource;
 use super::selection::{Selection, await_topics};
 use crate::access::brokers::{client_file, enter_by_file, enter_by_node};
 use crate::records::replay::{blocking, of_kafka};
@@ -51,10 +53,14 @@ pub struct Capture {
     pub force: bool,
     /// Whether it takes the configuration topic of Kafka Connect, which has the connectors' passwords.
     pub connect_configs: bool,
+    /// The address of the cluster's Schema Registry, in place of `schema.registry.url` in `command_config`, which also has its login.
+    pub schema_registry: Option<String>,
+    /// Whether no registry is asked, even if `command_config` names one.
+    pub no_schemas: bool,
     /// Interrupts it.
     pub cancel: Cancel,
-    /// What kbo has changed in the source, if that is a branch.
-    pub(crate) adaptations: Option<Adaptations>,
+    /// What no client can read of the source, if that is a branch.
+    pub(crate) branch: Option<Settled>,
     /// The file may be a pipe, so it is read once.
     file: Option<ClientFile>,
     /// The listener of a cluster that kbo has found.
@@ -75,6 +81,8 @@ pub struct Captured {
     pub topics: Vec<String>,
     /// The groups that have offsets in those.
     pub groups: Vec<String>,
+    /// The number of schemas that it has from a registry. The topic `_schemas` may have more.
+    pub schemas: usize,
     /// The topics that are left out because they were deleted meanwhile.
     pub vanished: Vec<String>,
     /// What was told as [`DrillEvent::Warning`].
@@ -96,7 +104,9 @@ impl Capture {
             force: false,
             connect_configs: false,
             cancel: Cancel::default(),
-            adaptations: None,
+            schema_registry: None,
+            no_schemas: false,
+            branch: None,
             file: None,
             found: None,
         }
@@ -107,12 +117,16 @@ impl Capture {
     /// # Errors
     /// Fails if the file exists, if a named topic cannot be read, or if a partition has no leader for two minutes. No file is changed then.
     pub async fn run(
-        self,
+        mut self,
         file: impl Into<PathBuf>,
         watch: impl Fn(DrillEvent<'_>) + Send + 'static,
     ) -> Result<Captured, Error> {
         let file = file.into();
-        blocking(move || self.write(&file, &watch)).await
+        blocking(move || {
+            self.file = Some(self.client_file()?);
+            self.write(&file, &watch)
+        })
+        .await
     }
 
     /// Checks that the file could be written, and that the brokers answer if any are named yet. This blocks.
@@ -145,6 +159,7 @@ impl Capture {
     pub async fn of_cluster(mut self, cluster: &Cluster) -> Result<Self, Error> {
         let this = self.clone();
         let file = blocking(move || this.client_file()).await?;
+        self.file = Some(file.clone());
         let (has_login, cancel) = (
             self.command_config.is_some() || self.token_command.is_some(),
             self.cancel.clone(),
@@ -176,7 +191,7 @@ impl Capture {
         is_found
     }
 
-    fn client_file(&self) -> Result<ClientFile, Error> {
+    pub(super) fn client_file(&self) -> Result<ClientFile, Error> {
         match &self.file {
             Some(file) => Ok(file.clone()),
             None => client_file(
@@ -208,9 +223,9 @@ impl Capture {
         };
         // A file that cannot be written is the first thing to tell.
         let mut cluster = self.create(file).and_then(|_| self.connect())?;
+        let schemas = SchemaSource::of(self)?;
         loop {
-            let (mut output, begun) = (self.create(file)?, Timestamp::now());
-            output.is_of_branch = self.adaptations.is_some();
+            let (output, begun) = (self.create(file)?, Timestamp::now());
             await_topics(self, &mut cluster)?;
             if self.command_config.is_some() && cluster.topics.keys().all(|name| kbo_core::topics::is_internal(name)) {
                 let hint = "grant READ, DESCRIBE and DESCRIBE_CONFIGS on the topics";
@@ -223,16 +238,27 @@ impl Capture {
                 title: &format!("capturing {topics}, about {}", human(bytes)),
                 bytes,
             });
-            let (spool, settings) = (output.spool()?, selection.broker_settings.clone());
+            let source = CapturedSource {
+                settings: selection.broker_settings.clone(),
+                is_branch: self.branch.is_some(),
+                // A branch has the id of its source, and schemas of its own.
+                cluster_id: self.branch.is_none().then(|| cluster.cluster_id().to_owned()),
+            };
+            let (spool, mut count) = (output.spool()?, 0);
             attempts += 1;
-            match output.write(begun, settings, |dir| {
-                Reading::new(&mut selection, spool, watch).fill(dir)
+            match output.write(begun, source, |dir| {
+                let usage = Reading::new(&mut selection, spool, schemas.needs_all_names(), watch).fill(dir)?;
+                if let Some(schemas) = schemas.take(&mut selection, &usage)? {
+                    (dir.schemas, count) = (Some(schemas.to_json()), schemas.len());
+                }
+                Ok(())
             }) {
                 Ok((manifest, bytes)) => {
                     return Ok(Captured {
                         id: manifest.id,
                         file: file.to_owned(),
                         bytes,
+                        schemas: count,
                         warnings: tell(&selection),
                         topics: selection.topics.into_keys().collect(),
                         groups: selection.groups.into_keys().collect(),

@@ -3,6 +3,7 @@
 mod capture;
 mod moment;
 mod reading;
+mod schemas;
 mod selection;
 mod settings;
 mod trust;
@@ -19,7 +20,7 @@ use kbo_archive::store::capture::CaptureFile;
 use kbo_archive::store::{OpenBackup, verify_held};
 use kbo_archive::topics::{Opened, Watch, hidden_records, look};
 use kbo_core::ids::BackupId;
-use kbo_core::manifest::CAPTURE_FORMAT;
+use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::ports::whole::{ArchiveVerdict, Depth, VerifyProgress};
 pub(crate) use selection::matching;
@@ -72,7 +73,11 @@ impl Seed {
             let folder = tempfile::tempdir().or_usage(|| "cannot create a temporary folder".to_owned())?;
             let path = folder.path().join("empty.tar");
             // With a fixed time it has the same bytes each time, and finds its template again.
-            CaptureFile::create(&path, false)?.write::<Error>(Timestamp::UNIX_EPOCH, BTreeMap::new(), |_| Ok(()))?;
+            CaptureFile::create(&path, false)?.write::<Error>(
+                Timestamp::UNIX_EPOCH,
+                CapturedSource::default(),
+                |_| Ok(()),
+            )?;
             Ok(Self::of(OpenBackup::of_file(&path)?, None))
         })
         .await
@@ -122,7 +127,7 @@ impl Seed {
     /// Whether it is a capture. Only an export can be imported and restored.
     #[doc(hidden)]
     pub fn is_capture(&self) -> bool {
-        self.backup.manifest().format == CAPTURE_FORMAT
+        self.backup.manifest().is_capture()
     }
 
     /// Starts a branch of it, which belongs to this user and the working folder.

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use kbo_archive::store::capture::{LogDir, PartitionLog, Spool, Spooled};
+use kbo_archive::store::capture::{LogDir, PartitionLog, Spool, Spooled, whole_batches};
 use kbo_core::ports::topics::PartitionName;
+use kbo_kafka::files::records::records_of;
 use kbo_kafka::remote::{Answer, Part, ReadSoFar};
+use kbo_schemas::Usage;
 
 use super::selection::Selection;
 use crate::sandboxes::drill::DrillEvent;
@@ -39,10 +41,18 @@ pub(super) struct Reading<'a, 's> {
     due: Instant,
     /// The later starts of partitions.
     overtaken: BTreeMap<PartitionName, i64>,
+    usage: Usage,
+    /// Otherwise only the first batch of each fetch is searched for the names of schemas.
+    needs_all_names: bool,
 }
 
 impl<'a, 's> Reading<'a, 's> {
-    pub(super) fn new(selection: &'a mut Selection<'s>, spool: Spool, watch: &'a dyn Fn(DrillEvent<'_>)) -> Self {
+    pub(super) fn new(
+        selection: &'a mut Selection<'s>,
+        spool: Spool,
+        needs_all_names: bool,
+        watch: &'a dyn Fn(DrillEvent<'_>),
+    ) -> Self {
         Self {
             selection,
             watch,
@@ -51,10 +61,13 @@ impl<'a, 's> Reading<'a, 's> {
             bytes: 0,
             due: Instant::now(),
             overtaken: BTreeMap::new(),
+            usage: Usage::default(),
+            needs_all_names,
         }
     }
 
-    pub(super) fn fill(mut self, dir: &mut LogDir<'_, '_>) -> Result<(), Halt> {
+    /// Returns which schemas the records name.
+    pub(super) fn fill(mut self, dir: &mut LogDir<'_, '_>) -> Result<Usage, Halt> {
         self.spool_compacted()?;
         for name in Vec::from_iter(self.selection.topics.keys().cloned()) {
             self.topic(&name, dir)?;
@@ -72,7 +85,8 @@ impl<'a, 's> Reading<'a, 's> {
             "the cluster has deleted records before they were read, so these partitions begin later",
             overtaken,
         );
-        Ok(dir.groups(&self.selection.groups)?)
+        dir.groups(&self.selection.groups)?;
+        Ok(self.usage)
     }
 
     /// Reads the compacted topics up to the ends, and moves all ends on as long as the cleaner may have gone beyond them.
@@ -217,7 +231,11 @@ impl<'a, 's> Reading<'a, 's> {
             compacted,
         });
         if let Ok(Answer::Batches { bytes, .. }) = &answer {
-            let count = bytes.len() as u64;
+            let (count, mut take) = (bytes.len() as u64, self.usage.of(&name.topic));
+            for batch in whole_batches(bytes).take(if self.needs_all_names { usize::MAX } else { 1 }) {
+                // The capture itself reports damage.
+                let _ = records_of(batch, &mut take);
+            }
             self.bytes += count;
             (self.watch)(DrillEvent::Read(self.bytes));
             if let Some(rate) = rate {

@@ -171,7 +171,10 @@ impl<'a> Selection<'a> {
             }
             settings => settings?,
         };
-        let (listed, adaptations) = (self.cluster.topics[name], self.capture.adaptations.as_ref());
+        let (listed, adaptations) = (
+            self.cluster.topics[name],
+            self.capture.branch.as_ref().map(|branch| &branch.adaptations),
+        );
         if let Some(adaptations) = adaptations {
             adaptations.undo(listed.id, &mut own, &mut effective);
         }

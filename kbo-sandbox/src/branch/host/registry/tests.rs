@@ -35,6 +35,7 @@ fn registry<const N: usize>(branches: [(&str, BranchRequest); N]) -> Registry {
             cluster_id: "4L6g3nShT-eMCtK--X86sw".parse().unwrap(),
             settings: Settings::default(),
             expectation: Expectation::default(),
+            schemas: Arc::default(),
             _folder: Scratch(PathBuf::new()),
         };
         let mut branch = Branch::new(Server::without_kafka(), (name, &backup.info), wanted, None);

@@ -1,0 +1,48 @@
+//! Schemas, and the data that name them.
+
+use std::sync::Arc;
+
+use kbo_kafka::files::records::Record;
+use kbo_schemas::{Decoder, LineWriter, SchemaRegistry, Schemas};
+use serde_json::json;
+
+/// The text of a schema of any type, and from the first zero byte on a value. What is registered is served, and a line is always JSON.
+pub fn schemas(data: &[u8]) {
+    let _ = Schemas::from_json(data);
+    let (text, value) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
+    for kind in ["AVRO", "PROTOBUF", "JSON"] {
+        let registry = SchemaRegistry::new(Arc::default());
+        let body = json!({ "schemaType": kind, "schema": String::from_utf8_lossy(text) }).to_string();
+        if registry.answer("POST", "/subjects/a/versions", body.as_bytes()).0 != 200 {
+            continue;
+        }
+        assert_eq!(registry.answer("GET", "/schemas/ids/1?format=serialized", &[]).0, 200);
+        registry.answer("POST", "/compatibility/subjects/a/versions", body.as_bytes());
+        let (schemas, mut line) = (registry.schemas(), vec![]);
+        let record = Record {
+            offset: 0,
+            timestamp: None,
+            key: None,
+            value: Some(value),
+            headers: vec![],
+        };
+        LineWriter::new(Some(Decoder::new(&schemas))).write(&mut line, 0, &record);
+        assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&line).is_ok());
+    }
+}
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let avro = br#"{"type":"record","name":"a.B","fields":[{"name":"next","type":["null","B"],"default":null},
+        {"name":"sums","type":{"type":"map","values":{"type":"bytes","logicalType":"decimal","precision":4,"scale":2}}}]}"#;
+    let protobuf = b"syntax = 'proto3'; import 'google/protobuf/timestamp.proto';
+        message A { map<string, A> more = 1; oneof one { google.protobuf.Timestamp at = 2; sint64 n = 3; } }";
+    let json = br##"{"properties":{"next":{"$ref":"#"},"n":{"type":"number"}}}"##;
+    let seeds: [(&[u8], &[u8]); 3] = [
+        (avro, b"\x00\x02\x02a\x02\x07\x00"),
+        (protobuf, b"\x00\x0a\x07\x0a\x01a\x12\x02\x18\x03"),
+        (json, br#"{"n":1.5}"#),
+    ];
+    seeds
+        .map(|(schema, data)| [schema, b"\0\0\0\0\x01", data].concat())
+        .into()
+}

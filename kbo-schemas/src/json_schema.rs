@@ -1,0 +1,64 @@
+//! JSON Schema.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+
+use boon::{Compiler, Draft, UrlLoader};
+use serde_json::Value;
+
+use crate::schemas::{Import, SchemaError};
+
+/// Where a schema without an `$id` is.
+const BASE: &str = "registry://schemas/";
+
+/// Finds documents among the references of a schema, and nowhere else.
+struct Loader(BTreeMap<String, Value>);
+
+impl UrlLoader for Loader {
+    /// A name is relative to the schema that has it, wherever that says it is.
+    fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
+        let is_meant = |name: &str| {
+            let name = name.trim_start_matches(['.', '/']).trim_end_matches('#');
+            url.strip_suffix(name)
+                .is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
+        };
+        let named = self.0.iter().filter(|(name, _)| is_meant(name));
+        let found = named.max_by_key(|(name, _)| name.len()).map(|(_, document)| document);
+        let found = found.or_else(|| self.0.values().find(|document| document["$id"] == url));
+        Ok(found.ok_or("it is none of the schema's references")?.clone())
+    }
+}
+
+pub(crate) fn validate(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError> {
+    let documents = imports
+        .iter()
+        .map(|(name, text)| Ok(((*name).to_owned(), document(text)?)));
+    let mut compiler = Compiler::new();
+    compiler.set_default_draft(Draft::V7);
+    compiler.use_loader(Box::new(Loader(documents.collect::<Result<_, SchemaError>>()?)));
+    let invalid = |error| SchemaError::invalid(format!("{error:#}").replace(BASE, ""));
+    compiler.add_resource(BASE, document(text)?).map_err(invalid)?;
+    compiler
+        .compile(BASE, &mut boon::Schemas::new())
+        .map(drop)
+        .map_err(invalid)
+}
+
+fn document(text: &str) -> Result<Value, SchemaError> {
+    let mut document = serde_json::from_str(text).map_err(SchemaError::invalid)?;
+    drop_lookarounds(&mut document);
+    Ok(document)
+}
+
+/// Patterns may look ahead, behind and back, which the library's cannot.
+fn drop_lookarounds(value: &mut Value) {
+    let looks = |pattern: &str| ["(?=", "(?!", "(?<", "\\1"].iter().any(|mark| pattern.contains(mark));
+    match value {
+        Value::Object(fields) => fields.retain(|key, value| {
+            drop_lookarounds(value);
+            !looks(key) && (key != "pattern" || !value.as_str().is_some_and(looks))
+        }),
+        Value::Array(items) => items.iter_mut().for_each(drop_lookarounds),
+        _ => {}
+    }
+}
