@@ -1,5 +1,7 @@
 //! Captures of random logs, read back from the bytes of their segments.
 
+use std::collections::BTreeMap;
+
 use std::ops::Range;
 
 use kbo_core::manifest::CapturedSource;
