@@ -74,11 +74,10 @@ fn an_idle_branch_expires_unless_it_is_kept_or_held_by_its_process() {
 #[test]
 fn a_connected_client_keeps_its_branch() {
     let mut registry = registry([("idle", wanted(MOMENT)), ("used", wanted(MOMENT))]);
-    let (kafka, gate) = (
-        TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(),
-        &registry.branches["used"].server.gates[0],
-    );
-    assert!(gate.open(kafka.local_addr().unwrap(), None, || ()).unwrap());
+    let kafka = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let server = &registry.branches["used"].server;
+    let gate = &server.gates[0];
+    assert!(gate.open(kafka.local_addr().unwrap(), &server.schema_registry, None, || ()).unwrap());
     let client = TcpStream::connect(gate.address()).unwrap();
     let soon = || (0..500).inspect(|_| std::thread::sleep(MOMENT));
     assert!(soon().any(|_| gate.idle().is_zero()));
