@@ -15,7 +15,7 @@ python:layer)
   python3 -m venv venv
   sh -e install-python.sh
   pip install --quiet pytest==9.2.0 hatchling==1.33.0 mypy==2.5.0 ruff==0.17.8
-  (cd "$checkout"; ruff check --no-cache packaging/languages xtask/lab/bench; mypy --cache-dir=/var/cache/lab/mypy)
+  (cd "$checkout"; ruff check --no-cache packaging/languages xtask/lab/{bench,schemas}; mypy --cache-dir=/var/cache/lab/mypy)
   cp -r "$sources/tests" .
   printf '[pytest]\nkbo_seed = seed.tar\n' >pytest.ini
   pytest tests ;;

@@ -18,7 +18,7 @@ services:
     volumes: ["./programs:/programs:ro", "./receipts:/receipts:ro"]
     depends_on: [kafka]
     healthcheck:
-      test: [CMD, /programs/request, GET, /connectors]
+      test: [CMD, /programs/request, GET, http://connect:8083/connectors]
       interval: 2s
       retries: 90
   # A job, which has ended when kbo comes.
@@ -27,7 +27,7 @@ services:
     command:
       - /programs/request
       - PUT
-      - /connectors/receipts/config
+      - http://connect:8083/connectors/receipts/config
       - '{"connector.class": "FileStreamSource", "file": "/receipts/lines", "topic": "receipts"}'
     volumes: ["./programs:/programs:ro"]
     restart: on-failure

@@ -61,7 +61,7 @@ pub(crate) use sandbox::{enter, is_inside, on_the_host, require as possible, she
 pub use shape::Shape;
 pub use shell::Output;
 pub(crate) use single::{Single, hosts_of_branches};
-pub(crate) use stack::{applications, stack_programs, tiered_storage};
+pub(crate) use stack::{applications, ask, request, stack_programs, tiered_storage};
 pub(crate) use toolchains::toolchains;
 pub(crate) use vm::sent_to_vms;
 

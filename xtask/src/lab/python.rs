@@ -8,9 +8,11 @@ use super::paths;
 use super::shell::Cmd;
 
 /// Modules, each with the package that has it.
-const PACKAGES: [(&str, &str); 4] = [
+const PACKAGES: [(&str, &str); 6] = [
     ("pytest", "pytest==9.2.0"),
-    ("confluent_kafka", "confluent-kafka==2.16.2"),
+    ("confluent_kafka", "confluent-kafka==2.17.0"),
+    ("fastavro", "confluent-kafka[avro,json,protobuf]==2.17.0"),
+    ("grpc_tools", "grpcio-tools==1.86.1"),
     ("testcontainers", "testcontainers==4.16.0"),
     // Its module for Kafka imports this without asking for it.
     ("testcontainers", "packaging"),

@@ -47,6 +47,18 @@ pub(crate) fn applications(version: &str, to: &Path) -> Result<String> {
     compiled.context("cannot compile the applications").map(|()| classes)
 }
 
+/// The words of a command that makes an HTTP request wherever there is a bash. It prints the body of the answer, and fails with an error's.
+pub(crate) fn request<'a>(method: &'a str, url: &'a str, json: &'a str) -> [&'a str; 7] {
+    let script = include_str!("../../lab/stack/request");
+    ["bash", "-c", script, "request", method, url, json]
+}
+
+/// Makes that request from this machine.
+pub(crate) fn ask(method: &str, url: &str, json: &str) -> Result<String> {
+    let [program, arguments @ ..] = request(method, url, json);
+    Cmd::new(program).args(arguments).output()
+}
+
 /// Creates the folder that the containers of the stack mount. The worker itself is among Kafka's jars.
 pub(crate) fn stack_programs(version: &str, to: &Path) -> Result<()> {
     Cmd::new("cp").arg("-r").arg(paths::source("stack")?).arg(to).run()?;

@@ -5,6 +5,7 @@ mod likeness;
 mod logins;
 mod oidc;
 mod registry;
+mod schemas;
 mod slow;
 mod sources;
 mod versions;
@@ -28,6 +29,8 @@ use crate::lab::{Machine, Served};
 
 pub(super) const CASES: &[Case] = &[
     Case::new("captures_serve_their_source_without_a_configuration", everyday).step_of(RESTORES),
+    Case::new("seeds_give_each_branch_a_registry_of_its_own", schemas::everyday).step_of(RESTORES),
+    Case::new("captures_take_the_schemas_of_real_clients", schemas::of_real_clients).long(),
     Case::new("captures_of_three_secured_brokers_follow_the_leader", sources::secured).long(),
     Case::new("captures_of_kafka_3_9_with_zookeeper", sources::with_zookeeper).long(),
     Case::new("captures_log_in_as_kafkas_tools_and_kcat_do", logins::alike).long(),

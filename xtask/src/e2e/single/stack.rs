@@ -212,7 +212,13 @@ impl<'a> Stack<'a> {
     fn is_ready(&self) -> Result<bool> {
         let states = self.inspect(&[&["kafka"], &COMPANIONS[..]].concat(), "{{.State.Status}}")?;
         let worker = self.container("connect");
-        let request = ["exec", &worker, "/programs/request", "GET", "/connectors"];
+        let request = [
+            "exec",
+            &worker,
+            "/programs/request",
+            "GET",
+            "http://connect:8083/connectors",
+        ];
         Ok(states.lines().all(|state| state == "running")
             && self.project.node.docker(&request).is_ok()
             && self.query("select 1 from orders limit 1").is_ok())

@@ -95,7 +95,10 @@ pub(super) fn fixed_address(scene: &mut Scene) -> Result<()> {
     let stack = Stack::new(Project::empty(scene)?, services)?;
     let (project, port) = (&stack.0, scene.node.port.to_string());
     project.compose(&["up", "-d"])?;
-    let (fixed, inside) = (["--hostname=kafka", "--port", &port], format!("kafka:{port}"));
+    let (fixed, inside) = (
+        ["--hostname=kafka", "--port", &port, "--with-registry"],
+        format!("kafka:{port}"),
+    );
     let app_writes = |value: &str| {
         let script = "echo $0 | /opt/kafka/bin/kafka-console-producer.sh --bootstrap-server $1 --topic orders";
         project.compose(&["exec", "-T", "app", "sh", "-c", script, value, &inside])
@@ -115,6 +118,9 @@ pub(super) fn fixed_address(scene: &mut Scene) -> Result<()> {
         "a refusal has changed the branches"
     );
     app_writes("before")?;
+    let subjects = format!("http://{inside}/subjects");
+    let found = project.compose(&[&["exec", "-T", "app"][..], &lab::request("GET", &subjects, "")].concat())?;
+    ensure!(found.trim() == "[]", "the registry at {inside} answers {found}");
     reads(project, &address, &format!("{SEEDED}before\n"))?;
 
     project.kbo.expect(0, &["branches", "reset", &address])?;
@@ -148,8 +154,9 @@ pub(super) fn connect(scene: &mut Scene) -> Result<()> {
     stack.0.compose(&["up", "-d"])?;
     let in_worker = |command: &[&str]| stack.0.compose(&[&["exec", "-T", "connect"], command].concat());
     for (path, config) in [("/connectors/source/config", SOURCE), ("/connectors/sink/config", SINK)] {
+        let url = format!("http://connect:8083{path}");
         wait_until(&format!("the worker accepts {path}"), SOON * 3, || {
-            Ok(in_worker(&["/programs/request", "PUT", path, config]).is_ok())
+            Ok(in_worker(&["/programs/request", "PUT", &url, config]).is_ok())
         })?;
     }
     let all = format!("{SEEDED}sourced\n");

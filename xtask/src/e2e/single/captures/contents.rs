@@ -6,6 +6,7 @@ use super::{Checkout, IDLE, Scene};
 use crate::e2e::branch::start;
 use crate::e2e::single::branches::all_of;
 use crate::e2e::single::project::INSTANT;
+use crate::lab;
 
 const FILL: &str = r#"
 seq 0 999 | sed 's/.*/mail-&@example.org/' | kcat -b $SOURCE -P -t people -X linger.ms=1000
@@ -45,9 +46,13 @@ pub(super) fn shown(scene: &mut Scene) -> Result<()> {
     here.capture(0, "whole.tar")?;
     here.save_after(&["whole.tar"], &["trim --topic people --offset 700"])?;
     here.ask("trim --topic people --offset 500")?;
+    super::schemas::as_topic(&mut here)?;
     let (tag, node) = (format!("kbo-lab/{}", scene.node.name), &scene.node);
     scene.kbo.expect(0, INSTANT)?;
-    scene.kbo.expect(0, &["image", "--tag", &tag])?;
+    scene
+        .kbo
+        .expect(0, &["image", "--tag", &tag])?
+        .says("Schema Registry")?;
     let in_image = |pattern: &str, expected: &str| {
         let script = format!("grep -raoE '{pattern}' /kbo-data | wc -l");
         let found = node.docker(&["run", "--rm", &tag, "sh", "-c", &script])?;
@@ -104,7 +109,15 @@ pub(super) fn private(scene: &mut Scene) -> Result<()> {
         let command = [&["branch", IDLE, "seed.tar"], more, &["--", "sh", "-c", script]].concat();
         here.kbo.expect(code, &command)
     };
+    let ask = format!(
+        "setpriv --reuid=4321 --regid=4321 --clear-groups bash -c \"$(cat {})\" - GET $SCHEMA_REGISTRY_URL/subjects",
+        lab::workspace()?.join("xtask/lab/stack/request").display()
+    );
     let users = all_of([
+        run(1, &["--with-registry"], &ask)
+            .and_then(|ran| ran.says("user id 4321"))
+            .map(drop),
+        run(0, &["--with-registry", "--all-users"], &ask).map(drop),
         run(1, &[], AS_OTHER).and_then(|ran| ran.says("user id 4321")).map(drop),
         run(0, &["--all-users"], AS_OTHER).map(drop),
         run(0, &[], "[ $(stat -c %a $KBO_STATE_DIR) = 700 ]").map(drop),
