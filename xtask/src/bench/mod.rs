@@ -19,6 +19,7 @@ mod proof;
 mod records;
 mod repository;
 mod restores;
+mod schemas;
 mod ssh;
 mod suite;
 mod table;
@@ -110,6 +111,14 @@ enum Only {
         #[arg(long, default_value_t = 40)]
         tests: u32,
     },
+    /// Measure a branch with 500 schemas beside one without, and `kbo cat --decode` beside confluent-kafka
+    Schemas {
+        #[command(flatten)]
+        rounds: Rounds,
+        /// Size of the Avro records to decode
+        #[arg(long, default_value_t = 1000)]
+        megabytes: u32,
+    },
 }
 
 #[derive(clap::Args)]
@@ -137,6 +146,11 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         }
         Some(Only::Suite { rounds, tests }) => {
             return on_engine("bench suite", |table| suite::measure(table, *tests, rounds.pairs.get()));
+        }
+        Some(Only::Schemas { rounds, megabytes }) => {
+            return on_engine("bench schemas", |table| {
+                schemas::measure(table, *megabytes, rounds.pairs.get())
+            });
         }
         None => {}
     }
