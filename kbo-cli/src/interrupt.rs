@@ -18,6 +18,9 @@ static IN_WINDOW: AtomicBool = AtomicBool::new(false);
 /// Whether the command keeps what it has done.
 static HAS_NO_UNDO: AtomicBool = AtomicBool::new(false);
 
+/// Whether the command changes no cluster.
+static HAS_NO_NODES: AtomicBool = AtomicBool::new(false);
+
 /// Whether signals are meant for a command of the user.
 static IS_LEFT: AtomicBool = AtomicBool::new(false);
 
@@ -34,6 +37,11 @@ pub(crate) fn take_back() {
 /// Records that an interrupt only stops the command.
 pub(crate) fn note_no_undo() {
     HAS_NO_UNDO.store(true, Ordering::Relaxed);
+}
+
+/// Records that an interrupt leaves nothing for `kbo recover`.
+pub(crate) fn note_no_nodes() {
+    HAS_NO_NODES.store(true, Ordering::Relaxed);
 }
 
 /// Records the phase of the run.
@@ -71,6 +79,7 @@ fn end_by_force() {
                 Outcome::NeedsPerson,
                 "nodes it had stopped undo their own part; run `kbo recover` for the rest",
             ),
+            false if HAS_NO_NODES.load(Ordering::Relaxed) => (Outcome::Interrupted, "it is left unfinished"),
             false if HAS_NO_UNDO.load(Ordering::Relaxed) => (Outcome::Interrupted, "run the same command to continue"),
             false => (Outcome::Interrupted, "run `kbo recover` to clean up"),
         };
@@ -111,7 +120,9 @@ pub(crate) fn listen(cancel: Cancel) -> std::io::Result<()> {
             }
             let again = cancel.is_asked();
             cancel.ask();
-            let text = if HAS_NO_UNDO.load(Ordering::Relaxed) {
+            let text = if HAS_NO_NODES.load(Ordering::Relaxed) {
+                "interrupted: stopping, and removing what is unfinished"
+            } else if HAS_NO_UNDO.load(Ordering::Relaxed) {
                 "interrupted: stopping; what was written stays"
             } else if again {
                 "interrupted again: undoing what is possible within seconds; the nodes and `kbo recover` undo the rest"

@@ -316,9 +316,25 @@ pub struct CapturedSource {
     /// The id of the cluster. A capture has one of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// It was packed from a folder, so it has no ids and no markers of transactions, and its time means nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_folder: bool,
+    /// A person or a script has made all its records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_made_up: bool,
 }
 
 impl Manifest {
+    /// See [`CapturedSource::is_of_folder`].
+    pub fn is_of_folder(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.is_of_folder)
+    }
+
+    /// Whether it is known to have no records of a real cluster.
+    pub fn is_made_up(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.is_made_up)
+    }
+
     /// Whether a client has read its records, so that it has no node's files.
     pub fn is_capture(&self) -> bool {
         matches!(self.format, CAPTURE_FORMAT | SCHEMAS_FORMAT)

@@ -6,8 +6,9 @@ use kbo_kafka::files::records::Record;
 use serde::de::IgnoredAny;
 
 use crate::avro::AvroReader;
+use crate::encoder::{Encoder, Encoding};
 use crate::frame::{Frame, SchemaName, Side};
-use crate::protobuf::Protobuf;
+use crate::protobuf::Messages;
 use crate::schemas::{Parsed, SchemaError, Schemas};
 
 /// The JSON of a payload may have so many bytes, and so many more for each byte of its own. Avro's nulls take no bytes at all.
@@ -17,7 +18,11 @@ const GROWTH: usize = 64;
 const BREAKS: [char; 3] = ['\n', '\r', '\t'];
 
 pub struct Decoder<'a> {
-    schemas: &'a Schemas,
+    pub(crate) schemas: &'a Schemas,
+    /// With one, a payload is decoded only if its JSON gives the same bytes again.
+    encoder: Option<Encoder<'a>>,
+    /// The message of Protobuf that was decoded last, unless it is the first one of its file.
+    pub(crate) message: Option<String>,
     /// With the id of each schema that has been named.
     readers: BTreeMap<SchemaName, (i32, Result<Reader<'a>, SchemaError>)>,
     /// The id of each GUID.
@@ -28,7 +33,7 @@ pub struct Decoder<'a> {
 
 enum Reader<'a> {
     Avro(Box<AvroReader<'a>>),
-    Protobuf(&'a Protobuf),
+    Protobuf(Messages),
     Json,
 }
 
@@ -58,9 +63,19 @@ impl<'a> Decoder<'a> {
         let ids = schemas.schemas.iter();
         Self {
             schemas,
+            encoder: None,
+            message: None,
             readers: BTreeMap::new(),
             ids: ids.map(|(id, schema)| (SchemaName::Guid(schema.guid), *id)).collect(),
             first_failure: None,
+        }
+    }
+
+    /// One that decodes only what a [`LineReader`](crate::LineReader) turns into the same bytes again.
+    pub fn exact(schemas: &'a Schemas) -> Self {
+        Self {
+            encoder: Some(Encoder::new(schemas)),
+            ..Self::new(schemas)
         }
     }
 
@@ -77,19 +92,35 @@ impl<'a> Decoder<'a> {
         let bytes = side.of(record);
         if let Some(frame) = Frame::of(record, side) {
             let before = json.len();
-            return self.decode(&frame, json).map_or_else(
-                || {
-                    json.truncate(before);
-                    Rendered::Bytes(bytes.unwrap_or_default())
-                },
-                Rendered::Decoded,
-            );
+            let id = self.decode(&frame, json);
+            return id
+                .filter(|id| self.is_exact(*id, &frame, &json[before..], bytes))
+                .map_or_else(
+                    || {
+                        json.truncate(before);
+                        Rendered::Bytes(bytes.unwrap_or_default())
+                    },
+                    Rendered::Decoded,
+                );
         }
         match Rendered::plain(bytes) {
             Rendered::Text(text) if text.starts_with('\0') => Rendered::Bytes(text.as_bytes()),
             Rendered::Text(text) if is_line_of_json(text) => Rendered::Json(text),
             plain => plain,
         }
+    }
+
+    fn is_exact(&mut self, id: i32, frame: &Frame<'_>, json: &[u8], bytes: Option<&[u8]>) -> bool {
+        let Some(encoder) = &mut self.encoder else { return true };
+        let how = Encoding {
+            id,
+            message: self.message.as_deref(),
+            has_prefix: frame.header.is_none(),
+            validates: false,
+        };
+        let mut again = vec![];
+        serde_json::from_slice(json).is_ok_and(|json| encoder.write(json, &how, &mut again).is_ok())
+            && Some(&*again) == bytes
     }
 
     fn decode(&mut self, frame: &Frame<'_>, json: &mut Vec<u8>) -> Option<i32> {
@@ -105,16 +136,17 @@ impl<'a> Decoder<'a> {
                 .parsed(&self.schemas.schemas[&id])
                 .and_then(|parsed| match parsed {
                     Parsed::Avro(avro) => Ok(Reader::Avro(Box::new(AvroReader::new(avro)?))),
-                    Parsed::Protobuf(protobuf) => Ok(Reader::Protobuf(protobuf)),
+                    Parsed::Protobuf(protobuf) => Messages::of(protobuf).map(Reader::Protobuf),
                     Parsed::Json => Ok(Reader::Json),
                 });
             self.readers.insert(name, (id, reader));
         }
         let (id, reader) = self.readers.get(&name)?;
         let most = json.len() + ROOM + GROWTH * frame.payload.len();
+        self.message = None;
         let decoded = match reader {
             Ok(Reader::Avro(avro)) => avro.write_json(frame.payload, json, most),
-            Ok(Reader::Protobuf(protobuf)) => protobuf.write_json(frame, json, most),
+            Ok(Reader::Protobuf(messages)) => messages.write_json(frame, json, most).map(|name| self.message = name),
             Ok(Reader::Json) => write_on_one_line(frame.payload, json),
             Err(error) => {
                 self.first_failure

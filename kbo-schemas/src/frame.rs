@@ -54,7 +54,7 @@ impl std::fmt::Display for SchemaName {
 pub struct Frame<'a> {
     pub name: SchemaName,
     /// What follows the name in its header, if it is in one.
-    header: Option<&'a [u8]>,
+    pub(crate) header: Option<&'a [u8]>,
     pub(crate) payload: &'a [u8],
 }
 

@@ -1,11 +1,13 @@
 //! JSON Schema.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-use boon::{Compiler, Draft, UrlLoader};
+use boon::{Compiler, Draft, SchemaIndex, UrlLoader};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
+use crate::json::Mistake;
 use crate::schemas::{Import, SchemaError};
 
 /// Where a schema without an `$id` is.
@@ -29,19 +31,57 @@ impl UrlLoader for Loader {
     }
 }
 
-pub(crate) fn validate(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaError> {
-    let documents = imports
-        .iter()
-        .map(|(name, text)| Ok(((*name).to_owned(), document(text)?)));
-    let mut compiler = Compiler::new();
-    compiler.set_default_draft(Draft::V7);
-    compiler.use_loader(Box::new(Loader(documents.collect::<Result<_, SchemaError>>()?)));
-    let invalid = |error| SchemaError::invalid(format!("{error:#}").replace(BASE, ""));
-    compiler.add_resource(BASE, document(text)?).map_err(invalid)?;
-    compiler
-        .compile(BASE, &mut boon::Schemas::new())
-        .map(drop)
-        .map_err(invalid)
+/// A valid schema.
+pub(crate) struct Validator(boon::Schemas, SchemaIndex);
+
+impl Validator {
+    pub(crate) fn new(text: &str, imports: &[Import<'_>]) -> Result<Self, SchemaError> {
+        let documents = imports
+            .iter()
+            .map(|(name, text)| Ok(((*name).to_owned(), document(text)?)));
+        let mut compiler = Compiler::new();
+        compiler.set_default_draft(Draft::V7);
+        compiler.use_loader(Box::new(Loader(documents.collect::<Result<_, SchemaError>>()?)));
+        let invalid = |error| SchemaError::invalid(format!("{error:#}").replace(BASE, ""));
+        compiler.add_resource(BASE, document(text)?).map_err(invalid)?;
+        let mut compiled = boon::Schemas::new();
+        let root = compiler.compile(BASE, &mut compiled).map_err(invalid)?;
+        Ok(Self(compiled, root))
+    }
+
+    pub(crate) fn check(&self, json: &RawValue) -> Result<(), Mistake> {
+        let data: Value = serde_json::from_str(json.get()).map_err(|error| Mistake::new(error.to_string()))?;
+        self.0.validate(&data, self.1).map_err(|mut error| {
+            while !error.causes.is_empty() {
+                error = error.causes.swap_remove(0);
+            }
+            Mistake {
+                field: error
+                    .instance_location
+                    .to_string()
+                    .trim_start_matches('/')
+                    .replace('/', "."),
+                why: SchemaError::invalid(error.kind).to_string(),
+            }
+        })
+    }
+}
+
+/// The documents that a schema names in a `$ref`.
+pub(crate) fn referred_names(text: &str) -> BTreeSet<String> {
+    let (document, mut names) = (serde_json::from_str::<Value>(text).unwrap_or_default(), BTreeSet::new());
+    let mut values = vec![&document];
+    while let Some(value) = values.pop() {
+        names.extend(
+            value["$ref"]
+                .as_str()
+                .and_then(|target| target.split('#').next())
+                .map(str::to_owned),
+        );
+        values.extend(value.as_object().into_iter().flat_map(|fields| fields.values()));
+        values.extend(value.as_array().into_iter().flatten());
+    }
+    names
 }
 
 fn document(text: &str) -> Result<Value, SchemaError> {

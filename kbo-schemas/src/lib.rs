@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `schemas`, `topic` | what a registry has, as a seed stores it; the same from the topic `_schemas` |
 //! | `avro`, `protobuf`, `json_schema` | each type of schema: whether one is valid, when two are equal, and its data as JSON |
-//! | `frame`, `decoder`, `line` | how a record names its schema; its key and value as JSON; the whole record as a line |
+//! | `files` | the same as the files in a seed's folder |
+//! | `frame`, `decoder`, `encoder` | how a record names its schema; its key and value as JSON, and back |
+//! | `line`, `json` | the whole record as a line, and back; JSON as text |
 //! | `registry` | the registry that a branch serves |
 //! | `source` | a client of somebody's registry, and what a capture takes from it |
 //!
@@ -16,7 +18,10 @@
 
 mod avro;
 mod decoder;
+mod encoder;
+mod files;
 mod frame;
+mod json;
 mod json_schema;
 mod line;
 mod protobuf;
@@ -28,8 +33,10 @@ mod tests;
 mod topic;
 
 pub use decoder::{Decoder, Rendered};
+pub use files::{RegistryEntry, SchemaEntry, SchemaFile, file_names};
 pub use frame::{Frame, SchemaName, Side};
-pub use line::LineWriter;
+pub use json::Mistake;
+pub use line::{Line, LineReader, LineWriter};
 pub use registry::SchemaRegistry;
 pub use schemas::{MOST_BYTES, SchemaError, Schemas};
 pub use source::{Copied, RegistryClient, Usage};

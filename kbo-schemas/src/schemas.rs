@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::avro::{self, Avro};
-use crate::json_schema;
+use crate::frame::{SchemaName, Side};
+use crate::json_schema::Validator;
 use crate::protobuf::Protobuf;
 
 /// Bytes of one schema.
@@ -259,6 +260,24 @@ impl Schemas {
         removed
     }
 
+    pub(crate) fn id_of(&self, name: SchemaName) -> Option<i32> {
+        match name {
+            SchemaName::Id(id) => self.schemas.contains_key(&id).then_some(id),
+            SchemaName::Guid(guid) => self.schemas.iter().find(|(_, one)| one.guid == guid).map(|(id, _)| *id),
+        }
+    }
+
+    /// The ids of the latest schemas for the keys and the values of a topic.
+    pub(crate) fn of_topic(&self, topic: &str) -> [Option<i32>; 2] {
+        Side::BOTH.map(|side| {
+            let versions = self.subjects.get(&format!("{topic}-{}", side.name()))?;
+            versions
+                .values()
+                .rfind(|version| !version.deleted)
+                .map(|version| version.id)
+        })
+    }
+
     /// All versions, with their subjects and numbers.
     pub(crate) fn versions(&self) -> impl Iterator<Item = (&str, i32, Version)> {
         let subjects = self.subjects.iter();
@@ -330,7 +349,7 @@ impl Schemas {
         match schema.kind {
             Kind::Avro => avro::validate(&schema.text, &self.imports(schema)?),
             Kind::Protobuf => self.parsed(schema).map(drop),
-            Kind::Json => json_schema::validate(&schema.text, &self.imports(schema)?),
+            Kind::Json => Validator::new(&schema.text, &self.imports(schema)?).map(drop),
         }
     }
 

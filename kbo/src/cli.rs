@@ -12,10 +12,11 @@ pub mod backups {
         BackupSummary, ByServer, Chosen, Endpoint, Inspected, Part, ReadError, Record, RehearsalRecord, SecondStatus,
         replica_warnings,
     };
+    pub use crate::records::comparison::Side;
 }
 
 pub mod branch {
-    pub use crate::sandboxes::branch::{BranchList, BranchState, Branches, LIVE};
+    pub use crate::sandboxes::branch::{BranchList, BranchState, Branches, Extent, LIVE, Running};
 }
 
 pub mod certs {
@@ -61,7 +62,7 @@ pub mod schemas {
 pub mod seed {
     pub use kbo_kafka::client::credentials::brokers_in;
 
-    pub use crate::sandboxes::seed::mangled;
+    pub use crate::sandboxes::seed::{Unpacked, is_folder_name, mangled};
 }
 
 pub mod replay {

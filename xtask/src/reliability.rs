@@ -166,6 +166,7 @@ mod tests {
             "bench bucket",
             "bench load",
             "bench partitions",
+            "bench schemas",
             "bench suite",
             "bench change",
         ] {

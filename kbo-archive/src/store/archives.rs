@@ -34,8 +34,8 @@ enum Place {
 }
 
 impl Archives {
-    pub(super) fn of_export(path: &Path) -> Result<(Manifest, Self), StoreError> {
-        let file = Arc::new(kbo_disk::regular::open(path).map_err(failed("open", path))?);
+    pub(super) fn of_export(file: File, path: &Path) -> Result<(Manifest, Self), StoreError> {
+        let file = Arc::new(file);
         let size = file.metadata().map_err(failed("read", path))?.len();
         let found = super::transfer::locate(&file, size).map_err(|error| match error {
             StoreError::Format { why, .. } => format(path, why),
@@ -43,6 +43,14 @@ impl Archives {
         })?;
         let (place, lists) = (Place::Export(file, found.starts), found.lists.by_archive());
         Ok((found.manifest, Self { place, lists }))
+    }
+
+    /// All of the exported file, if they are in one.
+    pub(super) fn whole(&self) -> Option<Section> {
+        let Place::Export(file, _) = &self.place else {
+            return None;
+        };
+        Some(Section::new(Arc::clone(file), 0, file.metadata().ok()?.len()))
     }
 
     pub(super) fn open(dir: &Path, manifest: &Manifest) -> Result<Self, StoreError> {

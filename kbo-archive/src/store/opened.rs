@@ -1,5 +1,9 @@
 //! Opens a backup to look into it.
 
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::{ArchiveRecord, Manifest};
 use kbo_core::ports::store::StoreError;
@@ -23,13 +27,26 @@ pub struct OpenBackup {
 
 impl OpenBackup {
     /// Opens an export or a capture where it lies. Its archives are verified as they are read.
-    pub fn of_file(path: &std::path::Path) -> Result<Self, StoreError> {
-        let (manifest, archives) = Archives::of_export(path)?;
+    pub fn of_file(path: &Path) -> Result<Self, StoreError> {
+        Self::of_open(
+            kbo_disk::regular::open(path).map_err(super::durable::io("open", path))?,
+            path,
+        )
+    }
+
+    /// The same for a file that is open. `path` is for messages.
+    pub fn of_open(file: File, path: &Path) -> Result<Self, StoreError> {
+        let (manifest, archives) = Archives::of_export(file, path)?;
         Ok(Self {
             manifest,
             archives,
             lock: None,
         })
+    }
+
+    /// The bytes of its file, unless it is in a store.
+    pub fn bytes(&self) -> Option<impl Read + use<>> {
+        self.archives.whole()
     }
 
     /// For a verification.

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use kbo_core::topics::Held;
+use kbo_core::topics::{ClusterContents, Held};
 use kbo_disk::error::Error;
-use kbo_kafka::files::records::{Entry, records};
+use kbo_kafka::files::records::{Record, records};
 use kbo_kafka::files::rules::segment_file;
 use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
 use sha2::Digest as _;
 
+use super::cat::{Chosen, cat};
 use super::look::within;
 use super::opened::{Files, Opened, Watch};
 
@@ -74,14 +75,13 @@ impl Digest {
         let is_marker = header.is_some_and(|header| header.attributes & CONTROL != 0);
         records(batch, &mut |entry| {
             if self.offsets.contains(&entry.record.offset) {
-                self.add_entry(entry, is_marker);
+                self.add_record(&entry.record, entry.headers, is_marker);
             }
             Ok(())
         })
     }
 
-    fn add_entry(&mut self, entry: &Entry<'_>, is_marker: bool) {
-        let record = &entry.record;
+    fn add_record(&mut self, record: &Record<'_>, headers: &[u8], is_marker: bool) {
         // The key of a marker says how its transaction ended. The rest is about its coordinator.
         let (time, value) = if is_marker {
             (-2, None)
@@ -90,7 +90,7 @@ impl Digest {
             self.earliest = self.earliest.into_iter().chain(record.timestamp).min();
             (record.timestamp.unwrap_or(-1), record.value)
         };
-        let parts = [record.key, value, Some(entry.headers)];
+        let parts = [record.key, value, Some(headers)];
         let [key, value, headers] = parts.map(|bytes| bytes.map_or(-1, |bytes| bytes.len() as i64));
         let numbers = [record.offset, time, key, value, headers];
         self.hasher.update(numbers.map(i64::to_be_bytes).as_flattened());
@@ -132,6 +132,34 @@ pub fn digests(backup: &dyn Opened, excerpts: &[Excerpt], watch: &Watch<'_>) -> 
         }
     }
     Ok(reader.digests)
+}
+
+/// The same of what a consumer with `read_committed` sees, without the markers of transactions.
+///
+/// # Errors
+/// As for [`digests`].
+pub fn committed_digests(
+    backup: &dyn Opened,
+    contents: &ClusterContents,
+    excerpts: &[Excerpt],
+    watch: &Watch<'_>,
+) -> Result<Vec<Digest>, Error> {
+    let digest = |(held, offsets): &Excerpt| {
+        let (mut digest, mut chosen) = (Digest::new(offsets.clone()), Chosen::all_of(&held.replica.topic));
+        (chosen.partition, chosen.offsets, chosen.committed_only) =
+            (Some(held.replica.partition), offsets.clone(), true);
+        cat(backup, contents, &chosen, watch, &mut |_, record| {
+            let headers = if record.headers.is_empty() {
+                String::new()
+            } else {
+                format!("{:?}", record.headers)
+            };
+            digest.add_record(record, headers.as_bytes(), false);
+            Ok(true)
+        })?;
+        Ok(digest)
+    };
+    excerpts.iter().map(digest).collect()
 }
 
 /// Passes the segments of an archive to the digests that want them.

@@ -21,7 +21,7 @@ mod tally;
 pub use blueprint::Blueprint;
 pub use cat::{Chosen, cat, hidden_records};
 pub use decided::find_decided;
-pub use digest::{Digest, Excerpt, digests};
+pub use digest::{Digest, Excerpt, committed_digests, digests};
 pub use kbo_kafka::files::index::parse as parse_index;
 pub use look::{holdings, look, unindexed};
 pub use metadata_log::{metadata_log, newest_metadata};

@@ -13,10 +13,10 @@ pub(crate) struct BranchArgs {
     /// Start without any topics, in place of a backup
     #[arg(long, conflicts_with = "backup")]
     pub(crate) empty: bool,
-    /// Capture the branch into this seed file once the command has succeeded
+    /// Capture the branch into this seed once the command has succeeded; a name that ends in / gives a folder of text
     #[arg(long, value_name = "FILE", requires = "command")]
     pub(crate) save: Option<PathBuf>,
-    /// Replace the file of --save if it exists
+    /// Replace the seed of --save if it exists
     #[arg(long, requires = "save")]
     pub(crate) force: bool,
     /// Listen on this network of the engine instead of 127.0.0.1, for clients in containers
@@ -40,6 +40,9 @@ pub(crate) struct BranchArgs {
     /// Keep the branch and its template until you remove them, also after a command
     #[arg(long)]
     pub(crate) keep: bool,
+    /// If the command fails, keep the branch until it is idle
+    #[arg(long, env = "KBO_KEEP_FAILED", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) keep_failed: bool,
     /// Remove the branch after this long without a client, and its template after this long without a branch
     #[arg(long, value_name = "SECONDS", default_value_t = Branching::default().idle.as_secs(), value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "keep")]
     pub(crate) idle: u64,
@@ -50,7 +53,7 @@ pub(crate) struct BranchArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BranchSource {
-    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept; or the path of a seed file
+    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept; or a seed file or folder
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Use this image instead of the brokers' own; a backup of services needs one

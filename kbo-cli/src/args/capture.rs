@@ -9,7 +9,7 @@ use super::Time;
 
 #[derive(Debug, Args)]
 pub(crate) struct CaptureArgs {
-    /// The seed file to write
+    /// The seed file to write; a name that ends in / gives a folder of text
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Brokers of the cluster, with commas between them [default: those in --command-config, or else the cluster that other commands find]

@@ -175,9 +175,9 @@ pub(crate) enum Command {
     Release(ReleaseArgs),
     /// List the backups
     List,
-    /// Show the details of a backup
+    /// Show the details of a backup or a seed, or what was written to a branch
     Show {
-        /// Backup: latest, latest~N, a name, or an id or its prefix
+        /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
         #[arg(default_value = "latest", value_name = "BACKUP")]
         backup: String,
         /// List the files in every archive

@@ -82,13 +82,13 @@ pub(crate) struct UnpinArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
-    /// File to write (- for standard output)
+    /// File to write (- for standard output); a name that ends in / gives a folder of text
     #[arg(value_name = "FILE.tar")]
     pub(crate) file: PathBuf,
-    /// Overwrite an existing file
+    /// Replace an existing file, or the seed in a folder
     #[arg(long)]
     pub(crate) force: bool,
 }

@@ -10,7 +10,7 @@ use super::Time;
 
 #[derive(Debug, Args)]
 pub(crate) struct TopicsArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topics to show [default: all]
@@ -29,12 +29,15 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CatArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
-    /// Topic to read
+    /// Topic to read [default: all but Kafka's own, and each record names its topic]
     #[arg(value_name = "TOPIC")]
-    pub(crate) topic: String,
+    pub(crate) topic: Option<String>,
+    /// Of a running branch, read only what was written since its seed
+    #[arg(long)]
+    pub(crate) new: bool,
     /// Read only this partition
     #[arg(long, value_name = "P")]
     pub(crate) partition: Option<i32>,
@@ -93,10 +96,10 @@ pub(crate) enum Format {
 
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(value_name = "BACKUP")]
     pub(crate) first: String,
-    /// Backup to compare it with, or `live` for the cluster as it is now
+    /// What to compare it with: one of those, or `live` for the cluster as it is now
     #[arg(value_name = "OTHER")]
     pub(crate) second: String,
     /// Compare the records of all partitions, however long it takes [default: up to 1 GiB of them]
@@ -113,7 +116,7 @@ impl DiffArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix; or the path of a seed file
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Topic in the backup; repeat it for more

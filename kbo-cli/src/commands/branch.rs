@@ -5,9 +5,10 @@ use std::fs::Permissions;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::time::Duration;
 
-use kbo::branch::{Branch, Branching, Imaging};
+use kbo::branch::{Branch, BranchInfo, Branching, Imaging};
 use kbo::seed::Capture;
 use rustix::process::{Pid, Signal, getpgrp, kill_process};
 use serde_json::json;
@@ -19,6 +20,11 @@ use super::{Ended, Error, Outcome};
 use crate::answer::Answer;
 use crate::args::{BranchArgs, ImageArgs};
 use crate::{interrupt, output};
+
+/// The file in its state folder into which a command may write the name of its test that has failed. The packages do.
+const FAILED_TEST: &str = "kbo-failed-test";
+/// The exit codes after SIGHUP, SIGINT and SIGTERM.
+const INTERRUPTED: [u8; 3] = [129, 130, 143];
 
 /// Standard output gets only the address, or only what the command prints.
 pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
@@ -41,7 +47,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
     let watch = watcher(&context.progress, &source.backup);
     let branch = match &context.source {
         Source::Cluster(opened, backup) => opened.cluster.branch(backup, &how, watch).await?,
-        Source::File(seed) => seed.branch(&how, watch).await?,
+        Source::Seed(seed) => seed.branch(&how, watch).await?,
     };
     let info = branch.info();
     let mut verdict = format!(
@@ -76,7 +82,14 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
         .iter()
         .try_for_each(|file| saving.check(file))
         .map_err(|error| error.hint(unreached))?;
-    let code = conduct(context, &branch, program, arguments)
+    // A command that keeps no state runs without a temporary folder too.
+    let state = tempfile::Builder::new()
+        .prefix("kbo-state-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .ok();
+    let state = state.as_ref().map(tempfile::TempDir::path);
+    let code = conduct(context, &branch, (program, arguments), state)
         .await
         .unwrap_or_else(|error| {
             output::error_line(&format!("kbo: cannot run {}: {error}", program.display()));
@@ -93,12 +106,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
             let captured = branch
                 .save_with(saving, file, watcher(&context.progress, "capture"))
                 .await;
-            let caution = if args.empty {
-                ""
-            } else {
-                "; it holds real records, aborted ones too"
-            };
-            saved = captured.map(|captured| output::error_line(&(super::capture::verdict(&captured) + caution)));
+            saved = captured.map(|captured| output::error_line(&super::capture::summary(&captured)));
         }
         Some(file) => output::error_line(&format!(
             "{} is not written, because the command has failed",
@@ -106,11 +114,13 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
         )),
         None => {}
     }
-    let ended = if args.keep {
-        branch
-            .detach()
-            .await
-            .map(|info| output::error_line(&format!("branch {} stays at {}", info.name, info.address)))
+    let stays = |info: BranchInfo| output::error_line(&format!("branch {} stays at {}", info.name, info.address));
+    let ended = if (args.keep || args.keep_failed) && code != 0 && !INTERRUPTED.contains(&code) {
+        let named = state.and_then(|folder| std::fs::read_to_string(folder.join(FAILED_TEST)).ok());
+        let command = || Vec::from_iter(args.command.iter().map(|word| word.to_string_lossy())).join(" ");
+        branch.detach_for(&named.unwrap_or_else(command)).await.map(stays)
+    } else if args.keep {
+        branch.detach().await.map(stays)
     } else {
         branch.remove().await
     };
@@ -119,7 +129,12 @@ pub(super) async fn run(context: &Reading<'_>, args: &BranchArgs) -> Ended {
 }
 
 /// Runs the command and passes signals on to it. Returns its exit code, or 128 and the number of the signal that has ended it.
-async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arguments: &[OsString]) -> io::Result<u8> {
+async fn conduct(
+    context: &Reading<'_>,
+    branch: &Branch,
+    (program, arguments): (&OsString, &[OsString]),
+    state: Option<&Path>,
+) -> io::Result<u8> {
     let (mut interrupts, mut terminations) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let mut hangups = (!kbo::cli::system::ignores_hangup())
         .then(|| signal(SignalKind::hangup()))
@@ -129,17 +144,11 @@ async fn conduct(context: &Reading<'_>, branch: &Branch, program: &OsString, arg
         return Ok(Outcome::Interrupted.exit_code());
     }
     let mut command = tokio::process::Command::new(program);
-    // A command that keeps no state runs without a temporary folder too.
-    let state = tempfile::Builder::new()
-        .prefix("kbo-state-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir();
-    match &state {
-        Ok(folder) => command.env("KBO_STATE_DIR", folder.path()),
-        Err(_) => command.env_remove("KBO_STATE_DIR"),
+    match state {
+        Some(folder) => command.env("KBO_STATE_DIR", folder),
+        None => command.env_remove("KBO_STATE_DIR"),
     };
-    let endpoints = &branch.info().endpoints;
-    let state_dir = state.as_ref().ok().map(|folder| folder.path().to_string_lossy());
+    let (endpoints, state_dir) = (&branch.info().endpoints, state.map(Path::to_string_lossy));
     let mut told = json!({ "name": branch.info().name, "endpoints": endpoints, "state_dir": state_dir });
     if let Err(error) = branch.schema_registry_url() {
         told["no_registry"] = format!("{}; {}", error.message, error.hint.unwrap_or_default()).into();
@@ -179,7 +188,7 @@ pub(super) async fn image(context: &Reading<'_>, args: &ImageArgs) -> Ended {
     let watch = watcher(&context.progress, &source.backup);
     let image = match &context.source {
         Source::Cluster(opened, backup) => opened.cluster.image(backup, &how, watch).await?,
-        Source::File(seed) => seed.image(&how, watch).await?,
+        Source::Seed(seed) => seed.image(&how, watch).await?,
     };
     let verdict = format!(
         "image {} of {} serves {}",

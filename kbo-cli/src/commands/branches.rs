@@ -1,13 +1,15 @@
 //! `kbo branches`
 
+use std::collections::BTreeSet;
+
 use kbo::branch::BranchInfo;
 use kbo::cli::branch::{BranchList, BranchState, Branches};
-use kbo::cli::text::{ago, counted, human};
+use kbo::cli::text::{ago, counted, human, one_line, some_of};
 use kbo::cli::types::now;
 use serde_json::json;
 
 use super::Ended;
-use super::show::{done, table};
+use super::show::{done, or_dash, table};
 use crate::args::{BranchesAction, BranchesArgs, Global};
 use crate::output;
 
@@ -17,8 +19,21 @@ pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
         None => {
             let list = branches.list().await?;
             if !global.json && !list.branches.is_empty() {
-                let head = ["NAME", "ADDRESS", "CLUSTER", "BACKUP", "STATE", "EXPIRES"];
-                table(&head, list.branches.iter().map(row), &[]);
+                let head = [
+                    "NAME",
+                    "ADDRESS",
+                    "CLUSTER",
+                    "BACKUP",
+                    "STATE",
+                    "EXPIRES",
+                    "FAILED TEST",
+                ];
+                let columns = head.len() - usize::from(list.branches.iter().all(|branch| branch.test.is_none()));
+                table(
+                    &head[..columns],
+                    list.branches.iter().map(|branch| row(branch)[..columns].to_vec()),
+                    &[],
+                );
             }
             let warning = |host| {
                 format!(
@@ -29,7 +44,19 @@ pub(super) async fn run(args: &BranchesArgs, global: &Global) -> Ended {
             let rejections = list.branches.iter().filter_map(BranchInfo::rejection);
             let warnings = Vec::from_iter(list.silent.iter().map(warning).chain(rejections));
             output::warnings(&warnings);
-            Ok(done(&list, summary(&branches, &list))?.warnings(warnings))
+            let (elsewhere, mut verdict) = (branches.elsewhere().await?, summary(&branches, &list));
+            let folders = BTreeSet::from_iter(elsewhere.iter().filter_map(|branch| branch.folder.clone()));
+            if !folders.is_empty() {
+                let (count, folders) = (
+                    counted(elsewhere.len(), "branch|branches"),
+                    some_of(&Vec::from_iter(folders)),
+                );
+                verdict += &format!(
+                    "; other folders have {count} of seeds, which `kbo branches` lists there: {}",
+                    one_line(&folders)
+                );
+            }
+            Ok(done(&list, verdict)?.warnings(warnings))
         }
         Some(BranchesAction::Reset { name }) => {
             let info = branches.reset(name).await?;
@@ -93,9 +120,13 @@ fn row(branch: &BranchInfo) -> Vec<String> {
         branch.name.clone(),
         format!("{}{network}", branch.address),
         branch.cluster.to_string(),
-        branch.backup.to_string(),
+        branch
+            .seed
+            .as_deref()
+            .map_or_else(|| branch.backup.to_string(), |seed| one_line(seed).into_owned()),
         state.to_owned(),
         expires,
+        or_dash(branch.test.as_ref()),
     ]
 }
 
@@ -104,7 +135,7 @@ fn summary(branches: &Branches, list: &BranchList) -> String {
         (Some(name), _) => format!("of {name}"),
         (None, Some(folder)) => format!("of the Compose project in {}", folder.display()),
         (None, None) if branches.is_of_files() => "of files in this folder".to_owned(),
-        (None, None) => "on this engine".to_owned(),
+        (None, None) => "of clusters on this engine".to_owned(),
     };
     let bytes = human(list.templates.iter().map(|template| template.bytes).sum());
     let (count, templates) = (

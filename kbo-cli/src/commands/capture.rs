@@ -1,5 +1,7 @@
 //! `kbo capture`
 
+use std::path::Path;
+
 use kbo::cli::text::{counted, human};
 use kbo::seed::{Capture, Captured};
 
@@ -25,9 +27,8 @@ pub(super) async fn run(args: &CaptureArgs, global: &Global) -> Ended {
         capture = Box::pin(found(capture, global, &progress)).await?;
     }
     let captured = capture.run(&args.file, watcher(&progress, "capture")).await?;
-    let verdict = format!("{}; it holds real records, aborted ones too", verdict(&captured));
     let answer = Answer::new(Outcome::Done, &captured).lifted().about(Some(&captured.id));
-    Ok(answer.verdict(verdict).warnings(captured.warnings))
+    Ok(answer.verdict(summary(&captured)).warnings(captured.warnings))
 }
 
 /// Points a capture at the cluster that the other commands would take, or at a broker in its place that only a client can read.
@@ -47,18 +48,33 @@ async fn found(mut capture: Capture, global: &Global, progress: &Progress) -> Re
     capture.of_cluster(&cluster).await
 }
 
-pub(super) fn verdict(captured: &Captured) -> String {
-    let (topics, groups) = (
-        counted(captured.topics.len(), "topic"),
-        counted(captured.groups.len(), "group"),
-    );
-    let schemas = match captured.schemas {
-        0 => String::new(),
-        count => counted(count, "schema") + ", ",
-    };
-    format!(
-        "{} written: {topics}, {groups}, {schemas}{}",
-        captured.file.display(),
-        human(captured.bytes)
+pub(super) fn summary(captured: &Captured) -> String {
+    let counts = [captured.topics.len(), captured.groups.len(), captured.schemas];
+    verdict(
+        &captured.file,
+        counts,
+        captured.bytes,
+        captured.undecoded,
+        captured.is_made_up,
     )
+}
+
+/// Only a folder has a number of `undecoded` records.
+pub(super) fn verdict(
+    seed: &Path,
+    [topics, groups, schemas]: [usize; 3],
+    bytes: u64,
+    undecoded: Option<u64>,
+    is_made_up: bool,
+) -> String {
+    let mut parts = vec![counted(topics, "topic"), counted(groups, "group")];
+    parts.extend((schemas > 0).then(|| counted(schemas, "schema")));
+    parts.push(human(bytes));
+    parts.extend(undecoded.map(|count| format!("{} not decoded", counted(count, "record"))));
+    let caution = match undecoded {
+        _ if is_made_up => "",
+        Some(_) => "; it holds real records",
+        None => "; it holds real records, aborted ones too",
+    };
+    format!("{} written: {}{caution}", seed.display(), parts.join(", "))
 }

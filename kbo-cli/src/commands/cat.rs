@@ -2,13 +2,16 @@
 
 mod csv;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use csv::Cells;
 use jiff::Timestamp;
+use kbo::backups::Contents;
 use kbo::cli::backups::{Chosen, ReadError, Record, replica_warnings};
 use kbo::cli::schemas::{Decoder, LineWriter, Rendered, Side};
 use kbo::cli::text::counted;
+use kbo::cli::types::is_internal;
 use kbo::types::Topic;
 use serde_json::value::RawValue;
 
@@ -26,27 +29,45 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
         return Err(Error::new(Outcome::Usage, "--raw-cells only applies to CSV").hint("add --format csv"));
     }
     let seen = context.contents("cat").await?;
-    let (id, topic) = (seen.id.clone(), seen.topic(&args.topic)?);
-    if let Some(partition) = args.partition.filter(|number| !topic.partitions.contains_key(number)) {
+    let (id, names) = (seen.id.clone(), topics(&seen, args)?);
+    let has_partition = |number: &i32| {
+        names
+            .iter()
+            .any(|name| seen.picture.topics[name].partitions.contains_key(number))
+    };
+    if let (Some(topic), Some(partition)) = (&args.topic, args.partition.filter(|number| !has_partition(number))) {
         let text = format!(
-            "topic {} has no partition {partition} in backup {}",
-            args.topic,
+            "topic {topic} has no partition {partition} in backup {}",
             context.name(&id)
         );
         return Err(Error::new(Outcome::Usage, text));
     }
-    let chosen = chosen(args);
-    let mut warnings = replica_warnings(&seen.picture, &|name| name == args.topic);
-    warnings.extend(unseen(topic, args).filter(|_| chosen.committed_only));
+    let mut chosen = chosen(args);
+    let mut warnings = replica_warnings(&seen.picture, &|name| names.contains(name));
+    for name in names.iter().filter(|_| chosen.committed_only) {
+        let warning = unseen(&seen.picture.topics[name], args);
+        warnings.extend(warning.map(|text| {
+            if args.topic.is_some() {
+                text
+            } else {
+                format!("{name}: {text}")
+            }
+        }));
+    }
     output::warnings(&warnings);
     let (mut printer, decodes) = (Printer::new(context.global.json, args), args.decode);
     let reading = terminal::blocking(move || {
         let (schemas, warning) = decodes.then(|| seen.schemas()).transpose()?.unzip();
         let mut lines = LineWriter::new(schemas.as_ref().map(Decoder::new));
-        let read = match printer.left {
-            0 => Ok(()),
-            _ => seen.records(&chosen, |partition, record| printer.take(&mut lines, partition, record)),
-        };
+        let read = names.into_iter().try_for_each(|name| {
+            if printer.left == 0 {
+                return Ok(());
+            }
+            lines.begin_topic(&name, printer.topic.is_some());
+            printer.topic.iter_mut().for_each(|topic| topic.clone_from(&name));
+            chosen.topic = name;
+            seen.records(&chosen, |partition, record| printer.take(&mut lines, partition, record))
+        });
         // What was read before an error is worth having.
         read.and(printer.finish())?;
         let has_schemas = schemas.as_ref().is_some_and(|schemas| !schemas.is_empty());
@@ -81,6 +102,20 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
     })
 }
 
+/// The topic that is named, or else all but Kafka's own.
+fn topics(seen: &Contents, args: &CatArgs) -> Result<BTreeSet<String>, Error> {
+    match &args.topic {
+        Some(name) => seen.topic(name).map(|_| [name.clone()].into()),
+        None => Ok(seen
+            .picture
+            .topics
+            .keys()
+            .filter(|name| !is_internal(name))
+            .cloned()
+            .collect()),
+    }
+}
+
 /// A warning if records that name a schema have stayed in base64.
 fn undecoded(lines: &LineWriter<'_>, has_schemas: bool) -> Option<String> {
     let why = lines.decoder.as_ref()?.first_failure.as_ref()?;
@@ -99,7 +134,7 @@ fn chosen(args: &CatArgs) -> Chosen {
         (since, until) => Some(since.map_or(i64::MIN, milliseconds)..until.map_or(i64::MAX, milliseconds)),
     };
     Chosen {
-        topic: args.topic.clone(),
+        topic: String::new(),
         partition: args.partition,
         offsets: args.offset.clone().unwrap_or(0..i64::MAX),
         times,
@@ -129,6 +164,8 @@ fn unseen(topic: &Topic, args: &CatArgs) -> Option<String> {
 struct Printer {
     format: Format,
     cells: Cells,
+    /// That of the records which are passing, if each is to name it.
+    topic: Option<String>,
     is_collecting: bool,
     out: output::Bulk,
     /// The record that is being printed.
@@ -146,6 +183,7 @@ impl Printer {
         Self {
             format: args.format,
             cells: if args.raw_cells { Cells::Raw } else { Cells::Guarded },
+            topic: args.topic.is_none().then(String::new),
             is_collecting,
             out: output::Bulk::new(),
             line: vec![],
@@ -171,13 +209,13 @@ impl Printer {
         } else {
             match self.print(lines, partition, record) {
                 // The reader has closed the pipe, as `head` does.
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => self.left = 1,
                 written => written.map_err(unwritten)?,
             }
         }
         self.count += 1;
-        self.left -= 1;
-        Ok(self.left > 0 && self.size <= MOST)
+        self.left = if self.size <= MOST { self.left - 1 } else { 0 };
+        Ok(self.left > 0)
     }
 
     fn print(&mut self, lines: &mut LineWriter<'_>, partition: i32, record: &Record<'_>) -> io::Result<()> {
@@ -196,8 +234,12 @@ impl Printer {
             }
             Format::Csv => {
                 if self.count == 0 {
+                    self.out.write_all(self.topic.as_ref().map_or(b"", |_| b"topic,"))?;
                     self.out.write_all(csv::head(lines).as_bytes())?;
                     self.out.end_line()?;
+                }
+                if let Some(topic) = &self.topic {
+                    csv::write_topic(&mut self.out, topic, self.cells)?;
                 }
                 csv::write(&mut self.out, lines, partition, record, self.cells)?;
             }

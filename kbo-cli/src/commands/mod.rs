@@ -36,6 +36,7 @@ mod role;
 mod rotate;
 mod schedule;
 mod show;
+mod show_seed;
 mod source;
 mod ssh_setup;
 mod status;
@@ -118,6 +119,12 @@ fn for_branch(source: &BranchSource) -> Needs {
 async fn dispatch(cli: &Cli) -> Ended {
     let global = &cli.global;
     source::refuse_restore_of_file(cli).await?;
+    let is_without_nodes = |source: &BranchSource| !source.is_live();
+    if matches!(cli.command, Command::Capture(_) | Command::Export(_))
+        || cli.command.branch_source().is_some_and(is_without_nodes)
+    {
+        interrupt::note_no_nodes();
+    }
     match &cli.command {
         // These commands work without a configuration, or create one.
         Command::Completions(args) => Ok(completions::run(args, global.json)),
@@ -130,7 +137,7 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Capture(args) => capture::run(args, global).await,
 
         Command::List => on(cli, Needs::Store, list::run).await,
-        Command::Show { backup, files } => on(cli, Needs::Store, async |c| show::run(c, backup, *files).await).await,
+        Command::Show { backup, files } => show::run(cli, backup, *files).await,
         Command::Verify(args) if args.server => on(cli, Needs::Store, async |c| by_server::run(c, args).await).await,
         Command::Report(args) => on(cli, Needs::Store, async |c| report::run(c, args).await).await,
         Command::Verify(args) => read(cli, Needs::Store, &args.backup, verify::run, args).await,
@@ -140,20 +147,14 @@ async fn dispatch(cli: &Cli) -> Ended {
         Command::Replay(args) => read(cli, Needs::StoreLong, &args.backup, replay::run, args).await,
         Command::Branch(args) => read(cli, for_branch(&args.source), &args.source.backup, branch::run, args).await,
         Command::Image(args) => read(cli, for_branch(&args.source), &args.source.backup, branch::image, args).await,
-        Command::Diff(args) => {
-            let needs = match args.is_live() {
-                true => Needs::Look,
-                false => Needs::Store,
-            };
-            on(cli, needs, async |c| diff::run(c, args).await).await
-        }
+        Command::Diff(args) => diff::run(cli, args).await,
         Command::Drill(args) => on(cli, Needs::StoreLong, async |c| drill::run(c, args).await).await,
         Command::Rotate(args) => on(cli, Needs::Store, async |c| rotate::run(c, args).await).await,
         Command::Adopt(args) => on(cli, Needs::Store, async |c| adopt::run(c, args).await).await,
         Command::Pin(args) => on(cli, Needs::Store, async |c| pin::pin(c, args).await).await,
         Command::Unpin(args) => on(cli, Needs::Store, async |c| pin::unpin(c, &args.backup).await).await,
         Command::Schedule(args) => on(cli, Needs::Store, async |c| schedule::run(c, args).await).await,
-        Command::Export(args) => on(cli, Needs::StoreLong, async |c| transfer::export_backup(c, args).await).await,
+        Command::Export(args) => read(cli, Needs::StoreLong, &args.backup, transfer::export, args).await,
         Command::Import(args) => on(cli, Needs::StoreLong, async |c| transfer::import(c, args).await).await,
         Command::Copy(args) => on(cli, Needs::StoreLong, async |c| copy::run(c, args).await).await,
         Command::Repository(args) => on(cli, Needs::Store, async |c| repository::run(c, &args.action).await).await,

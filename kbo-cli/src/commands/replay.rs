@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &ReplayArgs) -> Ended {
                 .unless_interrupted(contents(opened, backup, args))
                 .await??
         }
-        Source::File(seed) => {
+        Source::Seed(seed) => {
             let seen = seed.contents().await?;
             let topics = topics(args, &seen).await?;
             (seen, topics)
@@ -73,7 +73,7 @@ pub(super) async fn run(context: &Reading<'_>, args: &ReplayArgs) -> Ended {
                 .replay_each(seen.backup, seen.picture, replays, target, watch)
                 .await?
         }
-        Source::File(seed) => seed.replay_each(seen, replays, target, watch).await?,
+        Source::Seed(seed) => seed.replay_each(seen, replays, target, watch).await?,
     };
     drop(task);
     let failure = all.last().and_then(|last| last.failure.as_ref());
@@ -210,7 +210,7 @@ async fn target(context: &Reading<'_>, args: &ReplayArgs) -> Result<Target, Erro
         // The variables of this shell are meant for the first cluster.
         (Some(file), _) => kbo::config::load_for(file, std::env::home_dir().as_deref())?,
         (None, Source::Cluster(opened, _)) => opened.config().clone(),
-        (None, Source::File(_)) => {
+        (None, Source::Seed(_)) => {
             let located = kbo::discovery::locate(&context.global.choice()).await;
             let located =
                 located.map_err(|error| error.hint("name the cluster that gets the records with --bootstrap"))?;

@@ -9,10 +9,13 @@ use kbo::{Backup, Wanted};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::{Context, Ended, Error, Outcome};
+use super::source::Named;
+use super::{Context, Ended, Error, Needs, Outcome, show_seed};
 use crate::answer::Answer;
+use crate::args::Cli;
 use crate::output;
 use crate::paint::Tone;
+use kbo::seed::Seed;
 
 impl Context {
     /// The cluster's backups, with their events on the terminal.
@@ -60,7 +63,19 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-pub(super) async fn run(context: &Context, backup: &str, files: bool) -> Ended {
+pub(super) async fn run(cli: &Cli, text: &str, files: bool) -> Ended {
+    match Named::by(text, &cli.global).await? {
+        Named::Backup => super::on(cli, Needs::Store, async |context| stored(context, text, files).await).await,
+        _ if files => {
+            Err(Error::new(Outcome::Usage, "--files is for a backup in a store")
+                .hint("`kbo topics` shows what a seed has"))
+        }
+        Named::Path => show_seed::seed(&Seed::open(text).await?, &cli.global).await,
+        Named::Branch(branch) => show_seed::branch(&branch, &cli.global).await,
+    }
+}
+
+async fn stored(context: &Context, backup: &str, files: bool) -> Ended {
     let backups = context.catalog();
     let Backup { id, name, .. } = backups.find(backup, Wanted::WholeOrAny).await?;
     let manifest = backups.manifest(&id).await?;
@@ -111,7 +126,7 @@ fn frozen(proof: &FenceProof, name: &NodeName) -> Option<String> {
 }
 
 /// Prints a line with this label for each value.
-fn fields(label: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) {
+pub(super) fn fields(label: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) {
     for value in values {
         output::message(&format!("{label:<10} {value}"));
     }

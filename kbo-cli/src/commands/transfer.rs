@@ -11,23 +11,55 @@ use kbo::cli::types::Belonging;
 use kbo::types::{Listed, Manifest};
 use serde_json::json;
 
+use super::capture::verdict;
+use super::source::{Reading, Source};
 use super::{Context, Ended, Error, Outcome, show};
 use crate::args::{ExportArgs, ImportArgs};
+use crate::output;
+use kbo::cli::seed::is_folder_name;
 
-pub(super) async fn export_backup(context: &Context, args: &ExportArgs) -> Ended {
-    let backup = show::found(context, &args.backup, Wanted::WholeOrAny).await?;
+pub(super) async fn export(reading: &Reading<'_>, args: &ExportArgs) -> Ended {
+    if is_folder_name(&args.file) {
+        return unpack(reading, args).await;
+    }
     let refuse = |why| Err(Error::new(Outcome::Usage, why));
     let to = if args.file != Path::new("-") {
         Endpoint::File(&args.file)
-    } else if context.global.json {
+    } else if reading.global.json {
         return refuse("--json and the exported file cannot both go to standard output");
     } else if io::stdout().is_terminal() {
         return refuse("standard output is a terminal; redirect it to a file or a pipe");
     } else {
         Endpoint::Stream(Box::new(io::stdout()) as _)
     };
-    let manifest = context.catalog().export(&backup, to, args.force).await?;
-    answer(&manifest, &args.file, false, "exported", "")
+    match &reading.source {
+        Source::Cluster(context, text) => {
+            let backup = show::found(context, text, Wanted::WholeOrAny).await?;
+            let manifest = context.catalog().export(&backup, to, args.force).await?;
+            answer(&manifest, &args.file, false, "exported", "")
+        }
+        Source::Seed(seed) => {
+            let (bytes, file) = (seed.pack(to, args.force).await?, args.file.display().to_string());
+            let answer = show::done(
+                &json!({ "file": file, "stored_bytes": bytes }),
+                format!("{seed} packed into {file}: {}", human(bytes)),
+            )?;
+            Ok(if file == "-" { answer.aside() } else { answer })
+        }
+    }
+}
+
+async fn unpack(reading: &Reading<'_>, args: &ExportArgs) -> Ended {
+    let (contents, folder) = (reading.contents("export").await?, args.file.display().to_string());
+    let (id, is_made_up) = (contents.id.clone(), contents.backup.manifest().is_made_up());
+    let task = reading.progress.task(format!("writing {folder}"), 0);
+    let unpacked = contents.unpack(&args.file, args.force, &reading.cancel).await?;
+    drop(task);
+    output::warnings(&unpacked.warnings);
+    let counts = [unpacked.topics.len(), unpacked.groups.len(), unpacked.schemas];
+    let verdict = verdict(&args.file, counts, unpacked.bytes, Some(unpacked.undecoded), is_made_up);
+    let answer = show::done(&unpacked, verdict)?.with("file", &folder);
+    Ok(answer.about(Some(&id)).warnings(unpacked.warnings))
 }
 
 pub(super) async fn import(context: &Context, args: &ImportArgs) -> Ended {

@@ -22,7 +22,7 @@ pub(super) async fn run(reading: &Reading<'_>, args: &VerifyArgs) -> Ended {
     };
     let context = match &reading.source {
         Source::Cluster(context, _) => *context,
-        Source::File(seed) => return file(reading, seed, mode, how).await,
+        Source::Seed(seed) => return file(reading, seed, mode, how).await,
     };
     if args.all {
         return all(context, mode, how).await;

@@ -71,8 +71,9 @@ fn its_futures_are_send(cluster: &Cluster, backups: &Backups) -> impl Send {
         backups.copy(None, StoreKind::Store).await?;
         backups.rotate(Default::default(), false).await?;
         backups.adopt(None).await?;
-        cluster
-            .compare(&backups.contents(backup.id, "diff").await?, None, 0)
+        let contents = backups.contents(backup.id, "diff").await?;
+        contents
+            .compare(kbo::cli::backups::Side::Live(cluster), 0, cluster.cancel())
             .await
     }
 }

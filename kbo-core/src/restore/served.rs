@@ -92,7 +92,25 @@ impl ExpectedTopic {
     }
 }
 
+/// For each topic its id, and the end of each partition.
+pub type TopicEnds = BTreeMap<String, (Option<String>, BTreeMap<i32, i64>)>;
+
 impl Expectation {
+    /// Where the records of the backup end.
+    pub fn ends(&self) -> TopicEnds {
+        let ends = |topic: &ExpectedTopic| {
+            topic
+                .partitions
+                .iter()
+                .map(|(number, one)| (*number, one.end))
+                .collect()
+        };
+        self.topics
+            .iter()
+            .map(|(name, topic)| (name.clone(), (topic.id.clone(), ends(topic))))
+            .collect()
+    }
+
     /// By the indexes of a backup, each with the name of its archive.
     pub fn of(manifest: &Manifest, nodes: Vec<(String, Holdings)>) -> Self {
         let is_unsound = manifest.is_unclean() || !manifest.source_damage().is_empty();

@@ -68,6 +68,12 @@ pub fn is_of_a_vendor(topic: &str) -> bool {
     OF_VENDORS.iter().any(|start| topic.starts_with(start)) && !topic.starts_with("_confluent-ksql-")
 }
 
+/// Whether Apache's Kafka takes this as the name of a topic.
+pub fn is_topic_name(name: &str) -> bool {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    !matches!(name, "" | "." | "..") && name.len() <= 249 && name.chars().all(is_legal)
+}
+
 /// Whether a topic is Kafka's own, such as `__consumer_offsets`. Others may begin with two underscores too, as Debezium's do.
 pub fn is_internal(topic: &str) -> bool {
     let own = [

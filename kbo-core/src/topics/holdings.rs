@@ -195,6 +195,13 @@ impl Replica {
         let open = self.open.iter();
         open.filter(|transaction| !self.endings.decided.contains(&transaction.producer))
     }
+
+    /// Makes it look as if its open transactions had ended: aborted, unless their commit was decided.
+    pub fn end_transactions(&mut self) {
+        let undecided = Vec::from_iter(self.undecided().copied());
+        self.aborted.extend(undecided);
+        self.open.clear();
+    }
 }
 
 /// What a replica knows of transactions that are ending. Producers are given by their ids.

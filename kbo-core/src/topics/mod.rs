@@ -7,7 +7,7 @@ mod diff;
 mod holdings;
 mod until;
 
-pub use contents::{ClusterContents, Held, Partition, Topic, is_internal, is_of_a_vendor};
+pub use contents::{ClusterContents, Held, Partition, Topic, is_internal, is_of_a_vendor, is_topic_name};
 pub use diff::{Difference, Subject, diff};
 pub use holdings::{
     Acl, Assigned, Codec, Committed, Deletion, Endings, Holdings, Metadata, Replica, Segment, TopicMetadata,

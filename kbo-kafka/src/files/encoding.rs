@@ -6,7 +6,7 @@ use flate2::Compression;
 use kbo_core::topics::Codec;
 
 use super::records::Record;
-use super::segment::{CODEC, HEADER};
+use super::segment::{CODEC, CONTROL, HEADER, TRANSACTIONAL};
 use super::trim::compressed_with;
 
 /// The key and the value of a record.
@@ -34,7 +34,7 @@ fn put_unsigned(bytes: &mut Vec<u8>, mut rest: u64) {
     bytes.push(rest.to_le_bytes()[0]);
 }
 
-fn put_signed(bytes: &mut Vec<u8>, number: i64) {
+pub fn put_signed(bytes: &mut Vec<u8>, number: i64) {
     put_unsigned(bytes, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }
 
@@ -154,6 +154,11 @@ impl BatchBuilder {
         Ok(Self { content, ..self }.sealed(offset, -1, attributes, origin))
     }
 
+    /// The same as the first leader of a partition would store it.
+    pub fn stored(self, offset: i64) -> Vec<u8> {
+        self.sealed(offset, 0, 0, Origin::NONE)
+    }
+
     fn sealed(self, offset: i64, leader_epoch: i32, attributes: i16, origin: Origin) -> Vec<u8> {
         let [first, latest] = self.times.unwrap_or([-1; 2]);
         let length = i32::try_from(HEADER - 12 + self.content.len()).unwrap_or(i32::MAX);
@@ -181,6 +186,17 @@ impl BatchBuilder {
 
 /// An uncompressed batch without a producer, whose records all have the same time.
 pub fn batch(offset: i64, epoch: i32, attributes: i16, time: i64, pairs: &[Pair<'_>]) -> Vec<u8> {
+    at_one_time(time, pairs).sealed(offset, epoch, attributes, Origin::NONE)
+}
+
+/// The batch that ends a producer's transaction. It names the epoch 0 of the coordinator, which fences nobody.
+pub fn marker(offset: i64, leader_epoch: i32, producer: Origin, time: i64, commits: bool) -> Vec<u8> {
+    // The key has a version and the type, and the value a version and that epoch.
+    let pair = [Some(&[0, 0, 0, commits.into()][..]), Some(&[0; 6])];
+    at_one_time(time, &[pair]).sealed(offset, leader_epoch, TRANSACTIONAL | CONTROL, producer)
+}
+
+fn at_one_time(time: i64, pairs: &[Pair<'_>]) -> BatchBuilder {
     let mut batch = BatchBuilder {
         times: Some([time; 2]),
         ..BatchBuilder::default()
@@ -188,7 +204,7 @@ pub fn batch(offset: i64, epoch: i32, attributes: i16, time: i64, pairs: &[Pair<
     for &[key, value] in pairs {
         batch.add(
             &Record {
-                offset,
+                offset: 0,
                 timestamp: Some(time),
                 key,
                 value,
@@ -197,5 +213,5 @@ pub fn batch(offset: i64, epoch: i32, attributes: i16, time: i64, pairs: &[Pair<
             usize::MAX,
         );
     }
-    batch.sealed(offset, epoch, attributes, Origin::NONE)
+    batch
 }

@@ -264,7 +264,11 @@ impl Host {
             return Err(error);
         }
         // Only now, so that no branch stays for ever whose start was interrupted.
-        if keep { self.ask(Order::Detach).await } else { Ok(info) }
+        if keep {
+            self.ask(Order::Detach(None)).await
+        } else {
+            Ok(info)
+        }
     }
 
     async fn make_reachable(&mut self, hosts: &Hosts, info: &BranchInfo) -> Result<(), NodeError> {
@@ -308,7 +312,7 @@ impl Host {
                 supplied = self.supply(hosts).await;
             }
             if let Some(info) = self
-                .ask(Order::Start(wanted.clone(), self.host_address.clone()))
+                .ask(Order::Start(wanted.clone().into(), self.host_address.clone()))
                 .await?
             {
                 return Ok(info);
@@ -354,8 +358,8 @@ impl Host {
     }
 
     /// Waits until the branch shows all that it has acknowledged.
-    pub async fn settle(&mut self) -> Result<Settled, NodeError> {
-        self.ask(Order::Settle).await
+    pub async fn settle(&mut self, name: &str) -> Result<Settled, NodeError> {
+        self.ask(Order::Settle(name.to_owned())).await
     }
 
     /// What is known of a branch now, if it exists.
@@ -364,8 +368,8 @@ impl Host {
         Ok(all.branches.into_iter().find(|branch| branch.name == name))
     }
 
-    pub async fn detach(mut self) -> Result<BranchInfo, NodeError> {
-        self.ask(Order::Detach).await
+    pub async fn detach(mut self, test: Option<String>) -> Result<BranchInfo, NodeError> {
+        self.ask(Order::Detach(test)).await
     }
 
     /// Removes the branch, and returns whether its Kafka ran until now.

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::hosts::{PAUSE, is_running};
 use super::owner::LABEL;
-use super::{BranchInfo, BranchList, Hosts, Order, Owners};
+use super::{BranchInfo, BranchList, Hosts, Order, Owners, Settled};
 use crate::line::failed;
 
 /// Time for a host to tell what it has.
@@ -38,6 +38,23 @@ impl Hosts {
         name: &str,
         order: fn(String) -> Order,
     ) -> Result<Option<T>, NodeError> {
+        match self.find(owners, name).await? {
+            Some((host, found)) => self.ask(&host, order(found.name)).await,
+            None => Ok(None),
+        }
+    }
+
+    /// As [`Host::settle`](super::Host::settle); `None` if the host has ended.
+    pub async fn settle(&self, host: &str, name: &str) -> Result<Option<Settled>, NodeError> {
+        self.ask(host, Order::Settle(name.to_owned())).await
+    }
+
+    pub async fn log(&self, host: &str, name: &str) -> Result<Vec<String>, NodeError> {
+        Ok(self.ask(host, Order::Log(name.to_owned())).await?.unwrap_or_default())
+    }
+
+    /// The branch with this name or address, and the id of its host.
+    pub async fn find(&self, owners: &Owners, name: &str) -> Result<Option<(String, BranchInfo)>, NodeError> {
         let (hosts, mut silent) = (self.all(owners).await?, vec![]);
         let lists = hosts
             .iter()
@@ -49,7 +66,7 @@ impl Hosts {
                 .into_iter()
                 .find(|one| one.name == name || one.address == name)
             {
-                return self.ask(&host.id, order(found.name)).await;
+                return Ok(Some((host.id.clone(), found)));
             }
             silent.extend(list.silent);
         }

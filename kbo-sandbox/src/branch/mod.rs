@@ -16,6 +16,7 @@
 //! | `image` | on the central machine | makes an image of a log dir |
 //! | `daemon`, `session`, `registry` | in the host | its program; the orders of one line; what all lines share, and when it expires |
 //! | `server`, `settings`, `jvm`, `unsynced`, `spares` | in the host | starts a Kafka, also ahead of its request, and proves that it serves the backup |
+//! | `log` | in the host | what each Kafka has logged |
 //! | `allowed`, `adaptations`, `connect` | on both sides | which settings a branch takes; what it has changed to suit one node; which records are Connect's |
 //! | `ports`, `gate`, `peer` | in the host | which port a branch may get; the port of a branch, for its Kafka and its Schema Registry; the user of a client |
 //! | `applications`, `deleted` | in the host | empties Connect's configurations, and warns of what is not isolated; frees the space of deleted topics |
@@ -54,7 +55,7 @@ use jiff::Timestamp;
 use kbo_archive::topics::Blueprint;
 use kbo_core::ids::{BackupId, ClusterName};
 use kbo_core::manifest::Manifest;
-use kbo_core::restore::served::Served;
+use kbo_core::restore::served::{Served, TopicEnds};
 use kbo_schemas::Schemas;
 pub use network::Network;
 pub use owner::{Owner, Owners};
@@ -89,6 +90,15 @@ pub struct BranchInfo {
     pub cluster: ClusterName,
     /// Its backup.
     pub backup: BackupId,
+    /// Its seed as it was named, unless it is of a backup in a store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<String>,
+    /// The working folder in which it was started from that seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
+    /// The failed test for which it stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<String>,
     /// Whether its Kafka runs.
     pub state: BranchState,
     /// When it was started.
@@ -210,6 +220,9 @@ pub struct BranchRequest {
     pub users: Option<Vec<u32>>,
     /// Whether its registry is among its endpoints even if the template has no schemas.
     pub with_registry: bool,
+    /// Both are for its [`BranchInfo`].
+    pub seed: Option<String>,
+    pub folder: Option<String>,
 }
 
 /// What no client can read of a branch.
@@ -217,6 +230,9 @@ pub struct BranchRequest {
 pub struct Settled {
     pub adaptations: Adaptations,
     pub schemas: Schemas,
+    pub seed_ends: TopicEnds,
+    /// Whether its seed has no records of a real cluster.
+    pub is_made_up: bool,
 }
 
 /// What a template is made for.
@@ -265,15 +281,17 @@ pub enum Order {
     Demand(HostAddress),
     Supply(Vec<ports::Offer>),
     /// Start a branch, or tell that there was no port for it.
-    Start(BranchRequest, HostAddress),
+    Start(Box<BranchRequest>, HostAddress),
     /// Tell the fixed addresses that the line's branch needs.
     FixedAddresses,
     /// Wait until their proxies listen.
     AwaitProxies,
-    /// Let the line's branch outlive the line.
-    Detach,
-    /// Wait until the broker of the line's branch shows all that its controller has acknowledged, and tell what is [`Settled`].
-    Settle,
+    /// Let the line's branch outlive the line, perhaps for a test that has failed.
+    Detach(Option<String>),
+    /// Wait until the broker of the branch with this name shows all that its controller has acknowledged, and tell what is [`Settled`].
+    Settle(String),
+    /// Tell the last lines that its broker has logged.
+    Log(String),
     /// Remove the line's branch.
     Release,
     /// Make the log dir of an image, and tell the image's variables, the name of the one for its address, and the warnings.

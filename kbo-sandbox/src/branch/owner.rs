@@ -31,13 +31,17 @@ pub enum Owners {
     These(Vec<Owner>),
     /// All clusters, and these.
     ClustersAnd(Vec<Owner>),
+    /// All folders with branches of files, except those.
+    FilesBut(Box<Owners>),
 }
 
 impl Owners {
     pub(super) fn own(&self, labels: &Value) -> bool {
+        let is_of_files = labels[STORE].as_str().is_some_and(|store| store.starts_with(OF_FILES));
         match self {
             Self::All => true,
-            Self::ClustersAnd(_) if !labels[STORE].as_str().is_some_and(|store| store.starts_with(OF_FILES)) => true,
+            Self::FilesBut(others) => is_of_files && !others.own(labels),
+            Self::ClustersAnd(_) if !is_of_files => true,
             Self::These(owners) | Self::ClustersAnd(owners) => owners.iter().any(|owner| owner.owns(labels)),
         }
     }

@@ -5,6 +5,7 @@
 
 mod compatibility;
 mod reader;
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +13,14 @@ use apache_avro::Schema;
 use apache_avro::schema::ResolvedSchema;
 pub(crate) use reader::AvroReader;
 use serde_json::{Map, Value, json};
+pub(crate) use writer::AvroWriter;
 
 use crate::schemas::{Import, SchemaError};
 
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
+/// The logical types whose JSON can differ from that of the types below them.
+const LOGICAL: [&str; 4] = ["decimal", "date", "timestamp-millis", "timestamp-micros"];
 /// The keys under which the library carries defaults and aliases along, without looking at them.
 const DEFAULT: &str = "kbo.default";
 const ALIASES: &str = "kbo.aliases";
@@ -65,6 +69,24 @@ pub(crate) fn validate(text: &str, imports: &[Import<'_>]) -> Result<(), SchemaE
 
 pub(crate) fn normal_form(text: &str, imports: &[Import<'_>]) -> Option<String> {
     Some(normalised(text, imports).ok()?.pop()?.to_string())
+}
+
+/// The full name of the type that a schema is.
+pub(crate) fn own_name(text: &str) -> Option<String> {
+    Some(definition(&mut normalised(text, &[]).ok()?.pop()?)?.0)
+}
+
+/// Those of these names that a schema uses and does not define.
+pub(crate) fn foreign_names(text: &str, names: &BTreeSet<String>) -> Result<BTreeSet<String>, SchemaError> {
+    let mut schema = serde_json::from_str(text).map_err(SchemaError::invalid)?;
+    normalise(&mut schema, "", &mut names.clone())?;
+    let (mut left, mut used, mut own) = (vec![&mut schema], BTreeSet::new(), BTreeSet::new());
+    while let Some(part) = left.pop() {
+        used.extend(part.as_str().filter(|name| names.contains(*name)).map(str::to_owned));
+        own.extend(definition(part).map(|(name, _)| name));
+        left.extend(parts(part));
+    }
+    Ok(&used - &own)
 }
 
 /// The imports, and then the schema.
@@ -176,8 +198,9 @@ fn reduce(
     if let Value::Object(keys) = schema {
         let aliases = keys.remove("aliases");
         // Defaults are those of the type below a logical one.
-        let is_decimal = !checks_defaults && keys.get("logicalType").is_some_and(|kind| kind == "decimal");
-        keys.retain(|key, _| KEPT.split(' ').any(|kept| kept == key) || is_decimal && key == "logicalType");
+        let logical = keys.get("logicalType").and_then(Value::as_str);
+        let is_known = !checks_defaults && logical.is_some_and(|kind| LOGICAL.contains(&kind));
+        keys.retain(|key, _| KEPT.split(' ').any(|kept| kept == key) || is_known && key == "logicalType");
         keys.extend(aliases.map(|aliases| (ALIASES.to_owned(), aliases)));
         if let Some(kind) = keys.get_mut("type").filter(|kind| *kind == "error") {
             *kind = "record".into();

@@ -17,13 +17,13 @@ use serde::de::{
 };
 
 use super::Avro;
-use crate::line::{put, put_base64, put_float};
+use crate::json::{put, put_base64, put_float};
 use crate::schemas::SchemaError;
 
 /// Levels of data. The library has one limit for the whole process, and by default a list of 16 records would pass it.
-const MOST_DEPTH: usize = 256;
+pub(super) const MOST_DEPTH: usize = 256;
 /// Longer decimals stay bytes. Printing takes the square of their length.
-const MOST_DIGITS: usize = 1000;
+pub(super) const MOST_DIGITS: usize = 1000;
 
 pub(crate) struct AvroReader<'a> {
     reader: GenericDatumReader<'a>,

@@ -1,13 +1,14 @@
 //! Protobuf's schemas. Clients send and ask for a file either as its text, or as its descriptor in base64.
 
 mod builtin;
+mod data;
 mod printer;
-mod reader;
 
 use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(crate) use data::Messages;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, FileDescriptor, ReflectMessage, Value};
@@ -31,7 +32,7 @@ impl Protobuf {
     pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<Self, SchemaError> {
         let mut files = BTreeMap::new();
         for (name, text) in imports.iter().chain([&(NAME, text)]) {
-            let file = file(name, text).map_err(|error| SchemaError::invalid(format!("{error:?}")))?;
+            let file = file(name, text).map_err(invalid)?;
             if exceeds_limits(&file.file_descriptor_proto().transcode_to_dynamic()) {
                 return Err(SchemaError::BeyondLimit(
                     "name of more than 255 characters, and no option of more than 100 parts",
@@ -40,10 +41,7 @@ impl Protobuf {
             files.insert((*name).to_owned(), file);
         }
         let mut compiler = Compiler::with_file_resolver(Files(files));
-        // Only this form of the error has its line.
-        compiler
-            .open_file(NAME)
-            .map_err(|error| SchemaError::invalid(format!("{error:?}")))?;
+        compiler.open_file(NAME).map_err(invalid)?;
         let file = compiler.descriptor_pool().get_file_by_name(NAME);
         Ok(Self {
             file: file.ok_or_else(|| SchemaError::invalid("it has no file"))?,
@@ -68,6 +66,18 @@ impl Protobuf {
 /// The bytes of a descriptor in base64. No text of a file is base64.
 pub(crate) fn as_descriptor(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text.trim()).ok()
+}
+
+/// None if the text cannot be parsed.
+pub(crate) fn imported_names(text: &str) -> Vec<String> {
+    file(NAME, text)
+        .map(|file| file.file_descriptor_proto().dependency.clone())
+        .unwrap_or_default()
+}
+
+/// Only this form of the error has its line.
+fn invalid(error: protox::Error) -> SchemaError {
+    SchemaError::invalid(format!("{error:?}").replacen(&format!("{NAME}:"), "line ", 1))
 }
 
 fn file(name: &str, text: &str) -> Result<File, protox::Error> {

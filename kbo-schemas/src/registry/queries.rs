@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Call, Refusal};
+use crate::frame::SchemaName;
 use crate::protobuf::as_descriptor;
 use crate::schemas::{Kind, Level, Parsed, Schema, SchemaError, Schemas, Version};
 
@@ -35,11 +36,7 @@ impl Schemas {
         let found = if by == "ids" {
             name.parse().ok().filter(|id| self.schemas.contains_key(id))
         } else {
-            let guid = name.parse().ok();
-            self.schemas
-                .iter()
-                .find(|(_, one)| Some(one.guid) == guid)
-                .map(|(id, _)| *id)
+            name.parse().ok().and_then(|guid| self.id_of(SchemaName::Guid(guid)))
         };
         found.ok_or_else(|| Refusal::NoSchema(name.to_owned()))
     }

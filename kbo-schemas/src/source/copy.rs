@@ -125,15 +125,6 @@ impl RegistryClient {
     }
 }
 
-impl Schemas {
-    fn id_of(&self, name: SchemaName) -> Option<i32> {
-        match name {
-            SchemaName::Id(id) => self.schemas.contains_key(&id).then_some(id),
-            SchemaName::Guid(guid) => self.schemas.iter().find(|(_, one)| one.guid == guid).map(|(id, _)| *id),
-        }
-    }
-}
-
 fn path_of(name: SchemaName) -> String {
     match name {
         SchemaName::Id(id) => format!("schemas/ids/{id}"),

@@ -85,7 +85,7 @@ fn protobuf_finds_its_message_by_the_path_and_shows_nothing_that_it_does_not_kno
         (
             &[2, 2],
             b"\x0a\x02\x08\x09\x0a\x05\x08\x01\x12\x01a",
-            Some(r#"{"notes":{"1":"a","9":""}}"#),
+            Some(r#"{"notes":{"9":"","1":"a"}}"#),
         ),
         (&[4, 2, 2], line, Some(shown)),
         (&[4, 2, 0], line, Some(shown)),

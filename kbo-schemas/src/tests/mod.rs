@@ -1,6 +1,7 @@
 mod decoding;
 mod registry;
 mod sources;
+mod typing;
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl Client {
     /// The JSON of a payload behind this id.
     fn decoded(&self, id: i32, payload: &[u8]) -> Option<String> {
         let line = self.line(&record(Some(&framed(id, payload))));
-        Some(line.strip_suffix(&format!(r#","value_schema_id":{id}}}"#))?.to_owned())
+        Some(line.split_once(&format!(r#","value_schema_id":{id}"#))?.0.to_owned())
     }
 }
 

@@ -13,4 +13,4 @@
 
 pub use kbo_sandbox::branch::{Endpoint, Service};
 
-pub use crate::sandboxes::branch::{Branch, BranchInfo, Branching, Image, Imaging};
+pub use crate::sandboxes::branch::{Branch, BranchInfo, Branching, Image, Imaging, Written};

@@ -1,4 +1,4 @@
-//! Seed files: test data with their offsets in one file, which needs neither a kbo.toml nor a cluster.
+//! Seeds: test data with their offsets in a file or a folder, which need neither a kbo.toml nor a cluster.
 //!
 //! ```no_run
 //! use kbo::seed::{Capture, Seed};

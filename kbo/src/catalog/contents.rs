@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kbo_archive::topics::{Opened, Watch, cat, look, recount, unindexed};
+use kbo_archive::topics::{Opened, Watch, cat, find_decided, look, recount, unindexed};
 use kbo_core::backups::health::{Check, Verdict};
 use kbo_core::ids::BackupId;
 use kbo_core::orchestrator::note;
@@ -22,6 +22,7 @@ const UNWATCHED: Watch<'static> = Watch {
 };
 
 /// An open backup and what it holds, from [`Backups::contents`].
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Contents {
     /// The id of the backup.
@@ -66,6 +67,21 @@ impl Backups {
 }
 
 impl Contents {
+    /// Makes it look as a branch of it does, where the transactions have ended that were open. This blocks.
+    pub(crate) fn end_transactions(&mut self, watch: &Watch<'_>) -> Result<(), ReadError> {
+        let names = Vec::from_iter(self.picture.topics.keys().cloned());
+        find_decided(&*self.backup, &mut self.picture, &names, watch)?;
+        let partitions = self
+            .picture
+            .topics
+            .values_mut()
+            .flat_map(|topic| topic.partitions.values_mut());
+        partitions
+            .filter_map(|partition| partition.held.as_mut())
+            .for_each(|held| held.replica.end_transactions());
+        Ok(())
+    }
+
     /// One of its topics.
     ///
     /// # Errors

@@ -3,14 +3,15 @@
 //! [`diff`] compares offsets, but two histories can have other records at the same offsets. So both sides are read
 //! at the offsets that they share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kbo_archive::topics::{Digest, Excerpt, Watch, digests};
+use kbo_archive::topics::{Digest, Excerpt, Watch, committed_digests, digests};
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::run::cancel::Cancel;
 use kbo_core::run::report::Outcome;
 use kbo_core::text::{counted, human, some_of};
 use kbo_core::topics::{ClusterContents, diff, is_internal};
+use kbo_schemas::SchemaFile;
 use serde::Serialize;
 
 use super::replay::Target;
@@ -23,11 +24,11 @@ const FETCHED: i32 = 8 << 20;
 /// Partitions in a row whose broker cannot be reached, after which no more are tried. Each may cost seconds.
 const MOST_UNREACHED: usize = 3;
 
-/// The result of [`Cluster::compare`]. The records of Kafka's own topics are left out.
+/// The result of [`Contents::compare`]. The records of Kafka's own topics are left out.
 #[derive(Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Comparison {
-    /// The id of the first backup.
+    /// The id of the first backup, or the name of the seed.
     pub first: String,
     /// That of the second, or `the cluster`.
     pub second: String,
@@ -78,34 +79,110 @@ struct Overlap {
 /// A digest, or why there is none.
 type Reading = Result<Digest, String>;
 
-impl Cluster {
-    /// Compares a backup with a `second` one, or else with the cluster, which is read as by a consumer on this machine.
+/// One of two sides.
+#[derive(Clone, Copy)]
+pub enum Side<'a> {
+    /// A backup or a seed.
+    Stored(&'a Contents),
+    /// It is read as by a consumer on this machine.
+    Live(&'a Cluster),
+}
+
+impl Contents {
+    /// Compares it with a `second` side. If one of them is a folder, only what a folder can have is compared.
     ///
     /// Records are compared in partitions of at most `most_bytes` together. Those with equal offsets come first, and small ones before
     /// large ones.
     ///
     /// # Errors
-    /// Fails if a backup is damaged or cannot be read, and as [`Self::live_contents`] does. What the cluster does not serve is an [`Omission`],
+    /// Fails if a backup is damaged or cannot be read, and as [`Cluster::live_contents`] does. What the cluster does not serve is an [`Omission`],
     /// so an empty list of differences is no agreement: see [`Comparison::outcome`].
     #[doc(hidden)]
-    pub async fn compare(
-        &self,
-        first: &Contents,
-        second: Option<&Contents>,
-        most_bytes: u64,
-    ) -> Result<Comparison, Error> {
-        let mut comparison = Comparison::default();
-        let picture = match second {
-            Some(second) => &second.picture,
-            None => &{
-                let (picture, silent) = self.live_contents().await?;
+    pub async fn compare(&self, second: Side<'_>, most_bytes: u64, cancel: &Cancel) -> Result<Comparison, Error> {
+        let is_folder = |side: &Self| side.backup.manifest().is_of_folder();
+        match second {
+            Side::Live(_) if is_folder(self) => Err(Error::usage(
+                "a folder cannot be compared with the running cluster",
+            )
+            .hint(format!(
+                "run `kbo capture now.tar`, and then `kbo diff {} now.tar`",
+                self.argument
+            ))),
+            Side::Stored(second) if is_folder(self) || is_folder(second) => {
+                let (first, second) = (self.as_a_folder().await?, second.as_a_folder().await?);
+                first
+                    .compare_by(
+                        Side::Stored(&second),
+                        most_bytes,
+                        Reader {
+                            cancel,
+                            is_committed_only: true,
+                        },
+                    )
+                    .await
+            }
+            _ => {
+                self.compare_by(
+                    second,
+                    most_bytes,
+                    Reader {
+                        cancel,
+                        is_committed_only: false,
+                    },
+                )
+                .await
+            }
+        }
+    }
+
+    async fn as_a_folder(&self) -> Result<Self, Error> {
+        let mut this = self.clone();
+        let ended = blocking(move || {
+            this.end_transactions(&Watch {
+                progress: &|_, _| {},
+                cancel: &|| false,
+            })
+            .map(|()| this)
+        });
+        let mut this = ended.await??;
+        (this.picture.acls, this.picture.users) = Default::default();
+        for topic in this.picture.topics.values_mut() {
+            topic.id = None;
+            let replicas = topic
+                .partitions
+                .values_mut()
+                .filter_map(|partition| partition.held.as_mut());
+            replicas.for_each(|held| held.replica.last_batch = None);
+        }
+        Ok(this)
+    }
+
+    /// A digest of the text of each schema with its id, by the name of its file in a folder.
+    async fn schema_digests(&self) -> Result<BTreeMap<String, String>, Error> {
+        let this = self.clone();
+        let files = blocking(move || this.schemas().map(|(schemas, _)| schemas.to_files().0)).await??;
+        let digest = |file: &SchemaFile| {
+            format!(
+                "id {}, digest {:.8}",
+                file.id(),
+                kbo_disk::hash::of(file.text.as_bytes()).to_string()
+            )
+        };
+        Ok(files.iter().map(|file| (file.name.clone(), digest(file))).collect())
+    }
+
+    async fn compare_by(&self, second: Side<'_>, most_bytes: u64, reader: Reader<'_>) -> Result<Comparison, Error> {
+        let (first, mut comparison) = (self, Comparison::default());
+        let (name, picture) = match second {
+            Side::Stored(second) => (second.argument.as_str(), &second.picture),
+            Side::Live(cluster) => ("the cluster", &{
+                let (picture, silent) = cluster.live_contents().await?;
                 let warning = |(node, why)| format!("{node} does not answer: {why}");
                 comparison.warnings = silent.into_iter().map(warning).collect();
                 picture
-            },
+            }),
         };
-        comparison.first = first.id.to_string();
-        comparison.second = second.map_or("the cluster", |second| second.id.as_str()).to_owned();
+        (comparison.first, comparison.second) = (first.argument.clone(), name.to_owned());
         let mut overlaps = comparison.overlaps(&first.picture, picture);
         overlaps.sort_by_key(|overlap| (!overlap.is_whole(), overlap.bytes()));
         let (mut chosen, mut left) = (vec![], most_bytes);
@@ -121,14 +198,17 @@ impl Cluster {
         // The second side is the one that may not answer, which spares reading the first.
         let excerpts = chosen.iter().map(|overlap| overlap.sides[1].clone()).collect();
         let mut served = vec![];
-        for (overlap, reading) in chosen.into_iter().zip(self.read_side(second, excerpts).await?) {
+        for (overlap, reading) in chosen.into_iter().zip(reader.read(second, excerpts).await?) {
             match reading {
                 Ok(digest) => served.push((overlap, digest)),
                 Err(reason) => comparison.omit(overlap, reason, false),
             }
         }
         let excerpts = served.iter().map(|(overlap, _)| overlap.sides[0].clone()).collect();
-        for ((overlap, second), reading) in served.into_iter().zip(self.read_side(Some(first), excerpts).await?) {
+        for ((overlap, second), reading) in served
+            .into_iter()
+            .zip(reader.read(Side::Stored(first), excerpts).await?)
+        {
             match reading {
                 Ok(first) if first.is_like(&second) => comparison.equal_records += first.records(),
                 Ok(first) => comparison.differ(overlap.name, [first, second].map(|digest| digest.to_string())),
@@ -144,6 +224,26 @@ impl Cluster {
             second: one.second,
         });
         comparison.differences.splice(..0, of_pictures);
+        // The schemas of backups are records of a topic.
+        if let Side::Stored(second) = second
+            && [first, second].iter().any(|side| side.backup.manifest().is_capture())
+        {
+            let (one, other) = (first.schema_digests().await?, second.schema_digests().await?);
+            let names = BTreeSet::from_iter(one.keys().chain(other.keys()));
+            comparison
+                .differences
+                .extend(
+                    names
+                        .into_iter()
+                        .filter(|name| one.get(*name) != other.get(*name))
+                        .map(|name| Difference {
+                            subject: "schema",
+                            name: name.clone(),
+                            first: one.get(name).cloned(),
+                            second: other.get(name).cloned(),
+                        }),
+                );
+        }
         let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for Omission { name, reason, .. } in &comparison.not_compared {
             reasons.entry(reason).or_default().push(name.clone());
@@ -154,23 +254,37 @@ impl Cluster {
         }
         Ok(comparison)
     }
+}
 
-    /// Reads excerpts from a backup, or else from the cluster.
-    async fn read_side(&self, side: Option<&Contents>, excerpts: Vec<Excerpt>) -> Result<Vec<Reading>, Error> {
-        let cancel = self.cancel().clone();
-        match side.map(|side| side.backup.clone()) {
+struct Reader<'a> {
+    cancel: &'a Cancel,
+    is_committed_only: bool,
+}
+
+impl Reader<'_> {
+    async fn read(&self, side: Side<'_>, excerpts: Vec<Excerpt>) -> Result<Vec<Reading>, Error> {
+        let cancel = self.cancel.clone();
+        match side {
             _ if excerpts.is_empty() => Ok(vec![]),
-            Some(backup) => {
+            Side::Stored(side) => {
+                let (backup, picture) = (
+                    side.backup.clone(),
+                    self.is_committed_only.then(|| side.picture.clone()),
+                );
                 blocking(move || {
                     let watch = Watch {
                         progress: &|_, _| {},
                         cancel: &|| cancel.is_asked(),
                     };
-                    Ok(digests(&*backup, &excerpts, &watch)?.into_iter().map(Ok).collect())
+                    let digests = match picture {
+                        Some(picture) => committed_digests(&*backup, &picture, &excerpts, &watch)?,
+                        None => digests(&*backup, &excerpts, &watch)?,
+                    };
+                    Ok(digests.into_iter().map(Ok).collect())
                 })
                 .await?
             }
-            None => match Target::of(self).await {
+            Side::Live(cluster) => match Target::of(cluster).await {
                 Ok(target) => blocking(move || consume(&target, &excerpts, &cancel)).await?,
                 Err(error) if error.outcome == Outcome::Interrupted => Err(error),
                 Err(error) => Ok(vec![Err(error.message); excerpts.len()]),

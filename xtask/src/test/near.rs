@@ -20,6 +20,8 @@ const CASES: &[(&str, &[&str])] = &[
     ("kbo-sandbox/src/branch/", &["branches_serve_the_backup"]),
     ("packaging/languages/", &["packages_give"]),
     ("kbo/src/sandboxes/seed/", &["captures_serve"]),
+    ("kbo/src/sandboxes/seed/folder/", &["seeds_of_text"]),
+    ("kbo-schemas/", &["seeds_give_each"]),
     ("kbo-archive/src/store/capture/", &["captures_serve"]),
     ("kbo/src/sandboxes/drill/", &["a_rehearsal_passes_a_sound"]),
     ("kbo-sandbox/src/", &["a_rehearsal_passes_a_sound"]),

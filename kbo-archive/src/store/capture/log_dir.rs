@@ -65,7 +65,8 @@ pub(super) fn derived_id(text: &str) -> Uuid {
     std::array::from_fn(|at| if at == 0 { sum[0] >> 1 } else { sum[at] })
 }
 
-pub(super) fn id_text(id: Uuid) -> String {
+/// An id as Kafka writes it.
+pub fn id_text(id: Uuid) -> String {
     URL_SAFE_NO_PAD.encode(id)
 }
 

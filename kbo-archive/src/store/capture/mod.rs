@@ -10,6 +10,7 @@ mod spool;
 #[cfg(test)]
 mod tests;
 
+use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -26,7 +27,7 @@ use kbo_core::ports::whole::{MANIFEST, SUMS, checksums};
 use kbo_disk::error::Error;
 use kbo_disk::hash;
 use kbo_disk::write_behind::Appender;
-pub use log_dir::{LogDir, PartitionLog, SCHEMAS_FILE};
+pub use log_dir::{LogDir, PartitionLog, SCHEMAS_FILE, id_text};
 pub use spool::{Spool, Spooled};
 
 use super::document::print_manifest;
@@ -41,8 +42,8 @@ const HEAD: usize = 8 << 10;
 /// A capture that is not whole yet. Dropping it leaves nothing.
 pub struct CaptureFile {
     unfinished: Unfinished,
-    path: PathBuf,
-    force: bool,
+    /// Its name once it is whole, and whether that may be taken.
+    name: Option<(PathBuf, bool)>,
 }
 
 impl CaptureFile {
@@ -61,9 +62,40 @@ impl CaptureFile {
         }
         Ok(Self {
             unfinished,
-            path: path.to_owned(),
-            force,
+            name: Some((path.to_owned(), force)),
         })
+    }
+
+    /// One that is gone once its [readers](Self::reader) are, however the process ends.
+    pub fn unnamed(folder: &Path) -> Result<Self, StoreError> {
+        let (file, name) = tempfile::NamedTempFile::new_in(folder)
+            .map_err(failed("create a file in", folder))?
+            .into_parts();
+        let (temp, target) = (name.to_path_buf(), PathBuf::new());
+        Ok(Self {
+            unfinished: Unfinished { file, temp, target },
+            name: None,
+        })
+    }
+
+    /// The file, for when it is written.
+    pub fn reader(&self) -> Result<File, StoreError> {
+        self.unfinished
+            .file
+            .try_clone()
+            .map_err(failed("open", &self.unfinished.temp))
+    }
+
+    /// Makes it a copy of another file, and gives it its name.
+    pub fn copy(self, mut other: impl io::Read) -> Result<u64, StoreError> {
+        let bytes = io::copy(&mut other, &mut &self.unfinished.file).map_err(failed("write", &self.unfinished.temp))?;
+        self.take_name().map(|()| bytes)
+    }
+
+    fn take_name(&self) -> Result<(), StoreError> {
+        self.name
+            .iter()
+            .try_for_each(|(path, force)| self.unfinished.take_name(path, *force))
     }
 
     /// A spool on the same disk.
@@ -78,7 +110,8 @@ impl CaptureFile {
         source: CapturedSource,
         fill: impl FnOnce(&mut LogDir<'_, '_>) -> Result<(), E>,
     ) -> Result<(Manifest, u64), E> {
-        let (Unfinished { file, temp, .. }, path) = (&self.unfinished, &self.path);
+        let Unfinished { file, temp, .. } = &self.unfinished;
+        let path = self.name.as_ref().map_or(temp, |(path, _)| path);
         let (mut file, cluster) = (file, log_dir::derived_id(&format!("{begun}")));
         file.seek(SeekFrom::Start(HEAD as u64)).map_err(failed("write", path))?;
         let mut manifest =
@@ -116,7 +149,7 @@ impl CaptureFile {
             file.stream_position()
         };
         let size = finish().map_err(failed("write", path))?;
-        self.unfinished.take_name(path, self.force)?;
+        self.take_name()?;
         Ok((manifest, size))
     }
 }

@@ -135,6 +135,12 @@ impl Spool {
         Ok(())
     }
 
+    /// Makes room for further partitions, once all are drained.
+    pub fn clear(&mut self) -> Result<(), Error> {
+        self.length = 0;
+        self.file.set_len(0).at("empty a file in", &self.folder)
+    }
+
     /// Passes a partition's batches on, as far as the log wants them.
     pub fn drain(&self, mut partition: Spooled, log: &mut PartitionLog<'_, '_, '_>) -> Result<(), Error> {
         // Without its marker, a transaction would count as open, and hide all that follows it.

@@ -68,7 +68,7 @@ pub(in crate::store) struct Unfinished {
     pub(in crate::store) file: File,
     pub(in crate::store) temp: PathBuf,
     /// The name that it gets. If the user has named a link, this is where that leads.
-    target: PathBuf,
+    pub(in crate::store) target: PathBuf,
 }
 
 impl Unfinished {

@@ -25,6 +25,15 @@ pub(super) fn head(lines: &LineWriter<'_>) -> String {
     format!("partition,offset,timestamp,key,value,headers{ids}")
 }
 
+/// Writes the cell that begins a line if there are several topics.
+pub(super) fn write_topic(out: &mut impl Write, topic: &str, cells: Cells) -> io::Result<()> {
+    // A cell is written with the comma before it.
+    let mut cell = vec![];
+    write_cell(&mut cell, &cells.text(Rendered::Text(topic)))?;
+    cell.rotate_left(1);
+    out.write_all(&cell)
+}
+
 /// Writes a line without its end.
 pub(super) fn write(
     out: &mut impl Write,

@@ -51,7 +51,7 @@ impl ClientFile {
                 .filter(|url| ["http", "https"].contains(&url.scheme()));
             let url = url.ok_or_else(|| {
                 NodeError::new(NodeErrorKind::State, "the address of the Schema Registry is no URL")
-                    .hint("write it with http:// or https://, such as https://registry:8081")
+                    .hint("write it with http:// or https://, such as https://schemas:8081")
             })?;
             addresses.push(url.origin().ascii_serialization() + url.path().trim_end_matches('/'));
             let decoded = |text| {

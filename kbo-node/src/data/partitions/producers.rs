@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kbo_kafka::files::encoding::{Origin, marker};
 use kbo_kafka::files::indexer::is_committed;
 use kbo_kafka::files::segment::{CONTROL, HEADER, Header, TRANSACTIONAL, array};
 
@@ -77,28 +78,24 @@ impl Producers {
     /// The markers that end the open transactions, from `offset` on; those of `commits` commit. Like those of `kafka-transactions.sh abort` they
     /// have the producer's own epoch. They depend on the log alone, so all replicas get the same bytes.
     pub(super) fn markers(&self, offset: i64, leader_epoch: i32, commits: &[i64]) -> Vec<u8> {
-        // Length, attributes, time and offset; the key: version 0, type ABORT; the value: version 0, coordinator epoch
-        // 0, which fences nobody; no headers. Lengths are ZigZag-encoded.
-        const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
-        const LENGTH: i32 = 49 + 17;
-        /// The low byte of the type, which is 1 for COMMIT.
-        const TYPE: usize = 8;
         let mut markers = vec![];
         let open = self.all.iter().filter(|(id, _)| self.open.contains_key(id));
-        for (number, (id, producer)) in (0..).zip(open) {
-            let mut rest = (TRANSACTIONAL | CONTROL).to_be_bytes().to_vec();
-            rest.extend(0_i32.to_be_bytes());
-            rest.extend([producer.time, producer.time, *id].map(i64::to_be_bytes).as_flattened());
-            rest.extend(producer.epoch.to_be_bytes());
-            rest.extend([NONE, 1].map(i32::to_be_bytes).as_flattened());
-            let mut record = RECORD;
-            record[TYPE] = commits.contains(id).into();
-            rest.extend(record);
-            markers.extend(offset.saturating_add(number).to_be_bytes());
-            markers.extend([LENGTH, leader_epoch].map(i32::to_be_bytes).as_flattened());
-            markers.push(2);
-            markers.extend(crc32c::crc32c(&rest).to_be_bytes());
-            markers.extend(rest);
+        for (number, (&id, producer)) in (0..).zip(open) {
+            let (offset, origin) = (
+                offset.saturating_add(number),
+                Origin {
+                    id,
+                    epoch: producer.epoch,
+                    sequence: NONE,
+                },
+            );
+            markers.extend(marker(
+                offset,
+                leader_epoch,
+                origin,
+                producer.time,
+                commits.contains(&id),
+            ));
         }
         markers
     }

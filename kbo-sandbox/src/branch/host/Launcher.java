@@ -1,7 +1,9 @@
 import java.io.BufferedReader;
+import java.io.ByteArrayOutputStream;
 import java.io.FileInputStream;
 import java.io.InputStream;
 import java.io.InputStreamReader;
+import java.io.OutputStream;
 import java.io.PrintStream;
 import java.lang.reflect.Constructor;
 import java.lang.reflect.Method;
@@ -13,24 +15,29 @@ import java.util.concurrent.ConcurrentHashMap;
 /**
  * Runs many Kafka servers in one JVM. It reads lines "start FILE" and "stop FILE", where FILE has a server's properties, and answers each
  * with "kbo ORDER:FILE RESULT". The result is "ok", "full" or a reason. "kbo lost FILE" says that a server has met a fatal fault.
- * Its first line is "kbo ready"; it ends without that if Kafka's classes differ.
+ * "kbo log FILE TEXT" is a line that a thread of a server has written; for that, the launcher is their standard output and error.
+ * Its first reply is "kbo ready"; it ends without that if Kafka's classes differ.
  *
  * Kafka's images have no compiler, and kbo builds without one, so the class file is committed. After a change, run in this folder:
  *
  *     javac --release 8 Launcher.java
  */
-public final class Launcher {
+public final class Launcher extends OutputStream {
     private final Map<String, Object> servers = new ConcurrentHashMap<>();
     private final Map<String, Thread> starters = new ConcurrentHashMap<>();
     /** The file of the server to which a thread belongs. */
     private final ThreadLocal<String> owner = new InheritableThreadLocal<>();
     private final PrintStream replies = System.out;
+    private final ByteArrayOutputStream line = new ByteArrayOutputStream();
     private final Method configure, startup, shutdown;
     private final Constructor<?> constructor;
     private final Object[] arguments;
     private final Object metrics;
 
     private Launcher() throws ReflectiveOperationException {
+        // Kafka's classes set up the log, which keeps the stream that it finds.
+        System.setOut(new PrintStream(this));
+        System.setErr(System.out);
         Class<?> server = Class.forName("kafka.server.KafkaRaftServer");
         configure = Class.forName("kafka.server.KafkaConfig").getMethod("fromProps", Properties.class, boolean.class);
         startup = server.getMethod("startup");
@@ -50,7 +57,6 @@ public final class Launcher {
 
     public static void main(String[] unused) throws Exception {
         Launcher launcher = new Launcher();
-        System.setOut(System.err);
         launcher.containExits();
         launcher.replies.println("kbo ready");
         BufferedReader orders = new BufferedReader(new InputStreamReader(System.in));
@@ -59,6 +65,16 @@ public final class Launcher {
             new Thread(() -> launcher.reply(words[0], words[1], launcher.obey(words[0], words[1]))).start();
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    @Override
+    public synchronized void write(int next) {
+        if (next == '\n') {
+            replies.println("kbo log " + owner.get() + " " + line);
+            line.reset();
+        } else {
+            line.write(next);
+        }
     }
 
     /** Kafka ends the process at a fatal fault, such as a log dir that has failed. Here that ends only the thread. */

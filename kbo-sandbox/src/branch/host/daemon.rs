@@ -12,6 +12,7 @@ use kbo_core::ports::node::NodeError;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Semaphore;
 
 use super::PRIVATE;
 use super::gate::Gate;
@@ -46,6 +47,7 @@ pub async fn serve() -> io::Result<()> {
         java: Java::find(),
         runtime: Handle::current(),
         registry: Mutex::new(Registry::new()),
+        starts: Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)),
         ports: Mutex::default(),
         awaited: Mutex::default(),
     }));
@@ -84,6 +86,8 @@ fn has_route() -> bool {
 pub(crate) struct Daemon {
     java: Result<Java, NodeError>,
     runtime: Handle,
+    /// A start keeps a processor busy. If more ran at once, all of them would be late.
+    starts: Semaphore,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) ports: Mutex<Ports>,
     /// Where the lifeline of the forwarder is expected that a line is starting. Other lines start none meanwhile.
@@ -153,7 +157,7 @@ impl Daemon {
         backup: &Unpacked,
         wanted: &BranchRequest,
     ) -> Result<Server, NodeError> {
-        let java = self.java()?;
+        let (java, _turn) = (self.java()?, self.runtime.block_on(self.starts.acquire()));
         self.with_room(backup.template.sizes().1, backup.settings.metadata.partitions())?
             .starting += 1;
         let server = Server::start(java, backup, wanted, gates);

@@ -1,7 +1,7 @@
 //! The JVMs of a host. All branches share one, in which a further Kafka starts in a fraction of a second. `Launcher.java` uses classes that
 //! are no public interface of Kafka; where they differ, each branch gets a JVM of its own.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -14,9 +14,9 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_kafka::settings::version::version_in;
 use parking_lot::Mutex;
 
+use super::log::Log;
 use super::{cannot, unsynced};
 use crate::branch::{ROOT, shortcut};
-use crate::drill::logs::last_errors;
 use crate::drill::setup::{FIND_JAVA, LOGGING, java_options};
 
 const LAUNCHER: &[u8] = include_bytes!("Launcher.class");
@@ -36,8 +36,6 @@ const MANY_PARTITIONS: usize = 100;
 const CLASS_ARCHIVE: &str = "/opt/kafka/kafka.jsa";
 /// Time for the launcher to find Kafka's classes, or to stop a server.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Lines of a JVM's log that are kept for messages. The container's log has more.
-const LINES: usize = 400;
 
 /// The Java and the Kafka of the host's image.
 pub(crate) struct Java {
@@ -56,7 +54,7 @@ enum Shared {
 /// A process of Java. It is killed when this is dropped.
 pub(crate) struct Jvm {
     child: Mutex<Child>,
-    log: Arc<Mutex<VecDeque<String>>>,
+    pub(crate) log: Arc<Mutex<Log>>,
     /// Who waits for the launcher's reply to which order; `None` once its output has ended.
     waiting: Arc<Mutex<Option<Waiting>>>,
     /// The files of its servers that have met a fatal fault.
@@ -178,16 +176,21 @@ impl Java {
             alone,
         };
         let (log, lost, waiting) = (Arc::clone(&jvm.log), Arc::clone(&jvm.lost), Arc::clone(&jvm.waiting));
+        // Without the launcher, all that it writes is of its one Kafka.
+        let sole = arguments.get(1).copied().unwrap_or_default().to_owned();
         std::thread::spawn(move || {
             std::thread::scope(|scope| {
-                scope.spawn(|| lines(errors).for_each(|line| note(&log, line)));
+                scope.spawn(|| lines(errors).for_each(|line| log.lock().note(&sole, &line)));
                 for line in lines(output) {
                     let Some(reply) = line.strip_prefix("kbo ") else {
-                        note(&log, line);
+                        log.lock().note(&sole, &line);
                         continue;
                     };
                     let (order, result) = reply.split_once(' ').unwrap_or((reply, ""));
-                    if order == "lost" {
+                    if order == "log" {
+                        let (file, text) = result.split_once(' ').unwrap_or_default();
+                        log.lock().note(file, text);
+                    } else if order == "lost" {
                         lost.lock().insert(result.to_owned());
                     } else if let Some(waiter) = waiting.lock().as_mut().and_then(|waiting| waiting.remove(order)) {
                         let _ = waiter.send(result.to_owned());
@@ -205,15 +208,6 @@ fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
         .into_iter()
         .flat_map(|pipe| BufReader::new(pipe).split(b'\n').map_while(Result::ok));
     lines.map(|line| String::from_utf8_lossy(&line).into_owned())
-}
-
-fn note(log: &Mutex<VecDeque<String>>, line: String) {
-    let _ = writeln!(std::io::stdout(), "{line}");
-    let mut log = log.lock();
-    if log.len() == LINES {
-        log.pop_front();
-    }
-    log.push_back(line + "\n");
 }
 
 impl Jvm {
@@ -274,8 +268,7 @@ impl Jvm {
     }
 
     fn errors(&self) -> String {
-        last_errors(String::from_iter(self.log.lock().iter().cloned()).as_bytes())
-            .unwrap_or_else(|| "its log has no error".to_owned())
+        self.log.lock().errors()
     }
 
     pub(crate) fn failure(&self, what: &str) -> NodeError {

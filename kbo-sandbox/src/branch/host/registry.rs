@@ -53,6 +53,7 @@ pub(crate) struct Unpacked {
     pub(crate) cluster_id: ClusterId,
     pub(crate) settings: Settings,
     pub(crate) expectation: Expectation,
+    pub(crate) is_made_up: bool,
     pub(crate) schemas: Arc<Schemas>,
     pub(crate) _folder: Scratch,
 }
@@ -135,6 +136,9 @@ impl Branch {
             network,
             cluster: template.cluster.clone(),
             backup: template.backup.clone(),
+            seed: wanted.seed.clone(),
+            folder: wanted.folder.clone(),
+            test: None,
             state: BranchState::Running,
             created: Timestamp::now(),
             expires: None,
@@ -143,6 +147,7 @@ impl Branch {
             warnings: server.warnings.clone(),
             turned_away: vec![],
         };
+        server.begin_log(&info.name);
         Self {
             server,
             info,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::serving::{ServingAnswer, ServingRequest};
-use kbo_core::restore::served::Served;
+use kbo_core::restore::served::{Served, TopicEnds};
 use kbo_kafka::client::Client;
 use kbo_kafka::client::admin::{BROKER, Broker, TOPIC};
 use kbo_kafka::files::metadata;
@@ -40,6 +40,10 @@ pub(crate) struct Server {
     pub(crate) asked: Properties,
     pub(crate) schema_registry: Arc<SchemaRegistry>,
     adaptations: Arc<Mutex<Adaptations>>,
+    seed_ends: TopicEnds,
+    is_made_up: bool,
+    /// Those who settle it take turns, because each waits for a mark of its own.
+    settler: Arc<Mutex<()>>,
     folder: PathBuf,
     /// Where the gates lead.
     listeners: [SocketAddr; 2],
@@ -63,6 +67,9 @@ impl Server {
             asked: wanted.settings.clone(),
             schema_registry: Arc::new(SchemaRegistry::new(Arc::clone(&backup.schemas))),
             adaptations: Arc::default(),
+            seed_ends: backup.expectation.ends(),
+            is_made_up: backup.is_made_up,
+            settler: Arc::default(),
             folder: Path::new(ROOT).join(unique_tag()),
             listeners: [kafka, second],
             jvm: None,
@@ -144,11 +151,12 @@ impl Server {
     pub(crate) fn settling(&self, patience: Duration) -> impl FnOnce() -> Result<Settled, NodeError> + use<> {
         const MARK: &str = "max.connection.creation.rate";
         let (broker, adaptations) = (Client::at(self.listeners[0]), Arc::clone(&self.adaptations));
-        let schema_registry = Arc::clone(&self.schema_registry);
-        // Each mark makes the log longer, so none is like the last.
-        let value =
-            (u64::from(i32::MAX.cast_unsigned()) - metadata_size(&self.folder.join("data")) % (1 << 30)).to_string();
+        let (schema_registry, settler) = (Arc::clone(&self.schema_registry), Arc::clone(&self.settler));
+        let (log_dir, seed_ends, is_made_up) = (self.folder.join("data"), self.seed_ends.clone(), self.is_made_up);
         move || {
+            let _turn = settler.lock();
+            // Each mark makes the log longer, so none is like the last.
+            let value = (u64::from(i32::MAX.cast_unsigned()) - metadata_size(&log_dir) % (1 << 30)).to_string();
             let failed = |why: String| {
                 let text = format!("the branch does not catch up with its last changes: {why}");
                 NodeError::new(NodeErrorKind::State, text)
@@ -171,8 +179,22 @@ impl Server {
             Ok(Settled {
                 adaptations: adaptations.lock().clone(),
                 schemas: Arc::unwrap_or_clone(schema_registry.schemas()),
+                seed_ends,
+                is_made_up,
             })
         }
+    }
+
+    /// From now on its warnings are kept, and marked with this name in the container's log.
+    pub(crate) fn begin_log(&self, name: &str) {
+        self.jvm.iter().for_each(|jvm| jvm.log.lock().begin(self.file(), name));
+    }
+
+    pub(crate) fn log(&self) -> Vec<String> {
+        self.jvm
+            .as_ref()
+            .map(|jvm| jvm.log.lock().of(&self.file()))
+            .unwrap_or_default()
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -201,6 +223,9 @@ impl Server {
             asked: Properties::new(),
             schema_registry: Arc::new(SchemaRegistry::new(Arc::default())),
             adaptations: Arc::default(),
+            seed_ends: TopicEnds::new(),
+            is_made_up: false,
+            settler: Arc::default(),
             folder: PathBuf::new(),
             listeners: [address; 2],
             jvm: None,
@@ -216,6 +241,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.gates = [].into();
+        self.jvm.iter().for_each(|jvm| jvm.log.lock().end(&self.file()));
         // A Kafka that still runs would fill the log with errors about its files.
         if self.jvm.as_ref().is_none_or(|jvm| jvm.stop(&self.file())) {
             let _ = fs::remove_dir_all(&self.folder);

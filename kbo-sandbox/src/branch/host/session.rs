@@ -132,9 +132,10 @@ impl Holder for Session<'_> {
             Order::Seal(parts) => json!(self.seal(&parts.0, parts.1, parts.2, parts.3)?),
             Order::Demand(host_address) => json!(self.demand(&host_address).map_err(cannot("open a port"))?),
             Order::Supply(offers) => json!(self.supply(offers, awaited.as_deref())?),
-            Order::Start(wanted, host_address) => json!(self.start(wanted, &host_address)?),
-            Order::Detach => json!(self.detach()?),
-            Order::Settle => json!(self.settle()?),
+            Order::Start(wanted, host_address) => json!(self.start(*wanted, &host_address)?),
+            Order::Detach(test) => json!(self.detach(test)?),
+            Order::Settle(name) => json!(self.settle(&name)?),
+            Order::Log(name) => json!(registry().branches.get(&name).ok_or_else(removed)?.server.log()),
             Order::Release => json!(self.release()),
             Order::Export { lets_expire, settings } => json!(self.export(lets_expire, settings)?),
             Order::Prove => {
@@ -265,6 +266,7 @@ impl<'a> Session<'a> {
                 .ok_or_else(|| failed("the backup has no cluster id"))?,
             settings,
             expectation,
+            is_made_up: manifest.is_made_up(),
             schemas: Arc::new(schemas.checked().map_err(|error| failed(&error.to_string()))?),
             _folder: folder,
         });
@@ -375,24 +377,30 @@ impl<'a> Session<'a> {
         let mut registry = self.host.registry.lock();
         let branch = registry.branches.get_mut(name).ok_or_else(removed)?;
         server.open(self.host.java()?, &wanted)?;
+        server.begin_log(name);
         let old = std::mem::replace(&mut branch.server, server);
         let _ = std::thread::Builder::new().spawn(move || drop(old));
         Ok(branch.info())
     }
 
-    fn settle(&self) -> Result<Settled, NodeError> {
+    fn settle(&self, name: &str) -> Result<Settled, NodeError> {
         let registry = self.host.registry.lock();
-        let branch = self.branch.as_ref().and_then(|name| registry.branches.get(name));
-        let settling = branch.map(|branch| branch.server.settling(branch.wanted.patience));
+        let branch = registry.branches.get(name).ok_or_else(removed)?;
+        if branch.server.is_lost() {
+            return Err(failed(&format!(
+                "the Kafka of the branch {name} has ended, and its records are gone"
+            )));
+        }
+        let settling = branch.server.settling(branch.wanted.patience);
         drop(registry);
-        settling.ok_or_else(removed)?()
+        settling()
     }
 
-    fn detach(&mut self) -> Result<BranchInfo, NodeError> {
+    fn detach(&mut self, test: Option<String>) -> Result<BranchInfo, NodeError> {
         let mut registry = self.host.registry.lock();
         let branch = self.branch.as_ref().and_then(|name| registry.branches.get_mut(name));
         let branch = branch.ok_or_else(removed)?;
-        branch.detached = Some(Instant::now());
+        (branch.detached, branch.info.test) = (Some(Instant::now()), test);
         Ok(branch.info())
     }
 

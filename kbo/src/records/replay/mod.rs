@@ -26,11 +26,12 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::report::Outcome;
 use kbo_core::text::counted;
-use kbo_core::topics::is_internal;
 pub(crate) use kbo_core::topics::{ClusterContents, Topic};
+use kbo_core::topics::{is_internal, is_topic_name};
 use serde::Serialize;
 
 use self::run::Replayer;
+pub(crate) use self::sending::partition_of;
 pub use self::target::Target;
 use crate::{Cluster, Error};
 
@@ -304,8 +305,7 @@ impl Replay {
             .topics
             .get(name)
             .ok_or_else(|| Error::usage(format!("the backup has no topic {name}")))?;
-        let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        if matches!(to, "" | "." | "..") || to.len() > 249 || !to.chars().all(is_legal) {
+        if !is_topic_name(to) {
             return Err(Error::usage(format!("{to:?} cannot be the name of a topic"))
                 .hint("use up to 249 letters, digits, dots, underscores and hyphens"));
         }

@@ -180,9 +180,7 @@ impl Replayer<'_> {
         let partition = |number: &i32| {
             let mut partition = self.topic.partitions.get(number)?.clone();
             if let Some(held) = &mut partition.held {
-                let undecided: Vec<_> = held.replica.undecided().copied().collect();
-                held.replica.aborted.extend(undecided);
-                held.replica.open.clear();
+                held.replica.end_transactions();
             }
             Some((*number, partition))
         };
@@ -361,7 +359,11 @@ impl Replayer<'_> {
         let manifest = self.backup.manifest();
         Selection {
             cluster: manifest.cluster.to_string(),
-            backup: manifest.id.to_string(),
+            backup: match &manifest.archives[..] {
+                // All folders have the same id.
+                [archive] if manifest.is_of_folder() => format!("folder {:.16}", archive.sha256.to_string()),
+                _ => manifest.id.to_string(),
+            },
             topic: self.replay.topic.clone(),
             partition: self.replay.partition,
             since: self.replay.since,

@@ -56,7 +56,9 @@ pub(super) fn check(
 /// Whether the records come from this cluster, or it is a branch of their seed.
 fn is_source(manifest: &Manifest, cluster: &str) -> bool {
     let captured = manifest.source.as_ref().and_then(|source| source.cluster_id.as_deref());
-    captured == Some(cluster) || manifest.cluster_id.as_ref().is_some_and(|id| id.as_str() == cluster)
+    // The branches of all folders have the same id.
+    let own = manifest.cluster_id.as_ref().filter(|_| !manifest.is_of_folder());
+    captured == Some(cluster) || own.is_some_and(|id| id.as_str() == cluster)
 }
 
 /// The schemas that the records of a replay name, among those of the backup.

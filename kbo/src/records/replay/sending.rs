@@ -29,7 +29,7 @@ const SAVING: Duration = Duration::from_millis(250);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The partition of a key as Java's producer chooses it: `toPositive(murmur2(key)) % partitions`.
-pub(super) fn partition_of(key: &[u8], partitions: i32) -> i32 {
+pub(crate) fn partition_of(key: &[u8], partitions: i32) -> i32 {
     const M: u32 = 0x5bd1_e995;
     let (words, rest) = key.as_chunks::<4>();
     let mut hash = 0x9747_b28c ^ key.len() as u32;

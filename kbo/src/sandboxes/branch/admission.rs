@@ -9,7 +9,9 @@ impl Origin<'_> {
     /// The ids of the only users to let in; `None` for all. A store is always private to its owner.
     pub(super) fn users(self) -> Option<Vec<u32>> {
         if let Self::File(seed) = self
-            && seed.path().is_none_or(is_readable_by_others)
+            && seed
+                .files()
+                .is_some_and(|files| files.iter().all(|file| is_readable_by_others(file)))
         {
             return None;
         }

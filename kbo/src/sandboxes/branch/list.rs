@@ -6,9 +6,10 @@ use kbo_core::config::{Config, clear_tcp};
 use kbo_core::ids::ClusterName;
 use kbo_sandbox::branch::{Hosts, Owners};
 
-use super::{BranchInfo, BranchList, Home, failed};
+use super::{BranchInfo, BranchList, Extent, Home, failed, written};
 use crate::Error;
 use crate::sandboxes::engine;
+use crate::sandboxes::seed::Seed;
 use crate::setup::config;
 use crate::setup::discovery::{Choice, enclosing_project, locate};
 
@@ -136,6 +137,29 @@ impl Branches {
         hosts.list(&owners).await.map_err(failed)
     }
 
+    /// The branches of files that other folders have on the same engine.
+    ///
+    /// # Errors
+    /// As for [`Self::list`].
+    pub async fn elsewhere(&self) -> Result<Vec<BranchInfo>, Error> {
+        let (hosts, owners) = self.hosts().await?;
+        hosts
+            .list(&Owners::FilesBut(Box::new(owners)))
+            .await
+            .map(|list| list.branches)
+            .map_err(failed)
+    }
+
+    /// The branch with this name or address, whoever has started it on the same engine.
+    ///
+    /// # Errors
+    /// Fails if the engine does not answer, or a container that may have it.
+    pub async fn find(&self, name: &str) -> Result<Option<Running>, Error> {
+        let hosts = Hosts::connect(&self.engine.clone()?).await.map_err(failed)?;
+        let found = hosts.find(&Owners::All, name).await.map_err(failed)?;
+        Ok(found.map(|(host, info)| Running { hosts, host, info }))
+    }
+
     /// Removes a branch by its name or its address. Its template stays for further branches.
     ///
     /// # Errors
@@ -184,6 +208,39 @@ impl Branches {
             Scope::NewProject(_) | Scope::Files => Owners::These(owners),
         };
         Ok((Hosts::connect(&self.engine.clone()?).await.map_err(failed)?, owners))
+    }
+}
+
+/// A branch that some process has started.
+pub struct Running {
+    hosts: Hosts,
+    /// The id of its container.
+    host: String,
+    /// What was known of it when it was found.
+    pub info: BranchInfo,
+}
+
+impl Running {
+    /// What it has now.
+    ///
+    /// # Errors
+    /// Fails if it is lost or gone, or cannot be reached from this machine.
+    pub async fn read(&self, extent: Extent) -> Result<Seed, Error> {
+        let settled = self.hosts.settle(&self.host, &self.info.name).await.map_err(failed)?;
+        written::read(
+            self.info.clone(),
+            settled.ok_or_else(|| unknown(&self.info.name))?,
+            extent,
+        )
+        .await
+    }
+
+    /// The last warnings and errors of its own broker, since that serves clients.
+    ///
+    /// # Errors
+    /// Fails if its container does not answer.
+    pub async fn log(&self) -> Result<Vec<String>, Error> {
+        self.hosts.log(&self.host, &self.info.name).await.map_err(failed)
     }
 }
 

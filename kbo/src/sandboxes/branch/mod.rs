@@ -6,6 +6,7 @@ mod image;
 mod list;
 mod live;
 mod template;
+mod written;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,16 +17,18 @@ pub use image::{Image, Imaging};
 use kbo_core::config::Config;
 use kbo_core::ids::ClusterName;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
+use kbo_core::text::{clip, one_line};
 #[doc(inline)]
 pub use kbo_sandbox::branch::BranchInfo;
 pub use kbo_sandbox::branch::{BranchList, BranchState};
 use kbo_sandbox::branch::{BranchRequest, Host, Network, Owner, Purpose, Service, objection};
-pub use list::Branches;
+pub use list::{Branches, Running};
 pub(crate) use template::Origin;
 use tokio::sync::Mutex;
+pub use written::{Extent, Written};
 
 use super::drill::{DrillEvent, Watcher};
-use super::seed::{Capture, Captured};
+use super::seed::{Capture, Captured, Kind};
 use crate::access::transports::blocking;
 use crate::error::{OrUsage, unless_interrupted};
 use crate::{Cluster, Error, Outcome};
@@ -140,7 +143,7 @@ impl Branch {
         self.host.lock().await.info(&self.info.name).await.map_err(failed)
     }
 
-    /// Captures all that it has now into a new file.
+    /// Captures all that it has now into a new file, or into a folder if the name ends in `/`.
     ///
     /// # Errors
     /// As for [`Capture::run`].
@@ -160,7 +163,7 @@ impl Branch {
         file: impl Into<PathBuf>,
         watch: impl Fn(DrillEvent<'_>) + Send + 'static,
     ) -> Result<Captured, Error> {
-        let settling = async { self.host.lock().await.settle().await };
+        let settling = async { self.host.lock().await.settle(&self.info.name).await };
         capture.branch = Some(unless_interrupted(&capture.cancel, settling).await?.map_err(failed)?);
         capture.bootstrap = vec![self.address().to_owned()];
         capture.connect_configs |= self.has_connect_configs;
@@ -172,7 +175,18 @@ impl Branch {
     /// # Errors
     /// Fails if the branch has been removed.
     pub async fn detach(self) -> Result<BranchInfo, Error> {
-        self.into_host().detach().await.map_err(failed)
+        self.into_host().detach(None).await.map_err(failed)
+    }
+
+    /// The same, so that somebody can look into it after a test has failed. `kbo branches` lists it with this name of the test.
+    ///
+    /// # Errors
+    /// As for [`Self::detach`].
+    pub async fn detach_for(self, test: &str) -> Result<BranchInfo, Error> {
+        self.into_host()
+            .detach(Some(clip(&one_line(test), 300).into_owned()))
+            .await
+            .map_err(failed)
     }
 
     /// Removes the branch, also a kept one, and waits until its port is closed.
@@ -255,7 +269,15 @@ impl Origin<'_> {
             keep: how.keep,
             is_last: matches!(self, Self::Backup(_, LIVE)),
             lets_expire: how.let_expire,
-            with_registry: how.with_registry || matches!(self, Self::File(seed) if seed.path().is_none()),
+            with_registry: how.with_registry || matches!(self, Self::File(seed) if seed.kind == Kind::Empty),
+            seed: match self {
+                Self::File(seed) => Some(seed.to_string()),
+                Self::Backup(..) => None,
+            },
+            folder: std::env::current_dir()
+                .ok()
+                .filter(|_| matches!(self, Self::File(_)))
+                .map(|folder| folder.display().to_string()),
             patience: site.patience,
             ..addressed
         };
@@ -277,10 +299,7 @@ fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), Error> {
         .iter()
         .filter_map(|(key, value)| Some((key, objection(key, value)?)));
     objections.next().map_or(Ok(()), |(key, why)| {
-        Err(Error::usage(format!(
-            "--set {} is refused: {why}",
-            kbo_core::text::one_line(key)
-        )))
+        Err(Error::usage(format!("--set {} is refused: {why}", one_line(key))))
     })
 }
 

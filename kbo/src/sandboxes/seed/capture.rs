@@ -1,24 +1,29 @@
 //! Captures a running cluster as an ordinary client.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use kbo_archive::store::OpenBackup;
 use kbo_archive::store::capture::CaptureFile;
 use kbo_core::ids::BackupId;
 use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::endpoints::{ClientEndpoint, ClientEndpoints};
 use kbo_core::ports::store::StoreError;
-use kbo_core::text::{counted, human};
+use kbo_core::restore::served::TopicEnds;
+use kbo_core::text::{counted, human, some_of};
 use kbo_kafka::client::credentials::ClientFile;
 use kbo_kafka::remote::ClusterReader;
 use kbo_sandbox::branch::Settled;
 use serde::Serialize;
 
+use super::folder::{self, is_folder_name};
 use super::reading::{Halt, Reading};
 use super::schemas::SchemaSource;
 use super::selection::{Selection, await_topics};
+use super::{Kind, Seed};
 use crate::access::brokers::{client_file, enter_by_file, enter_by_node};
 use crate::records::replay::{blocking, of_kafka};
 use crate::sandboxes::drill::DrillEvent;
@@ -49,7 +54,7 @@ pub struct Capture {
     pub last: Option<u64>,
     /// The most bytes that are read in a second.
     pub rate: Option<NonZeroU64>,
-    /// Whether an existing file is replaced, once the new one is whole.
+    /// Whether an existing seed is replaced, once the new one is whole.
     pub force: bool,
     /// Whether it takes the configuration topic of Kafka Connect, which has the connectors' passwords.
     pub connect_configs: bool,
@@ -61,6 +66,8 @@ pub struct Capture {
     pub cancel: Cancel,
     /// What no client can read of the source, if that is a branch.
     pub(crate) branch: Option<Settled>,
+    /// The partitions of these topics begin at these offsets.
+    pub(crate) begin_after: TopicEnds,
     /// The file may be a pipe, so it is read once.
     file: Option<ClientFile>,
     /// The listener of a cluster that kbo has found.
@@ -75,7 +82,7 @@ pub struct Captured {
     pub id: BackupId,
     /// Its path, as it was given.
     pub file: PathBuf,
-    /// The size of the file.
+    /// The size of the file, or of those in the folder.
     pub bytes: u64,
     /// The names of its topics.
     pub topics: Vec<String>,
@@ -83,6 +90,11 @@ pub struct Captured {
     pub groups: Vec<String>,
     /// The number of schemas that it has from a registry. The topic `_schemas` may have more.
     pub schemas: usize,
+    /// For a folder, the number of records of which the key or the value is in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undecoded: Option<u64>,
+    /// Whether it is known to have only records that a person or a script has made.
+    pub is_made_up: bool,
     /// The topics that are left out because they were deleted meanwhile.
     pub vanished: Vec<String>,
     /// What was told as [`DrillEvent::Warning`].
@@ -107,12 +119,14 @@ impl Capture {
             schema_registry: None,
             no_schemas: false,
             branch: None,
+            begin_after: TopicEnds::new(),
             file: None,
             found: None,
         }
     }
 
-    /// Writes the file, which holds real records, also those of aborted transactions. `watch` is told the size first, and then the progress.
+    /// Writes the file, which holds real records, also those of aborted transactions. If the name ends in `/`, it writes a folder with
+    /// the committed ones. `watch` is told the size first, and then the progress.
     ///
     /// # Errors
     /// Fails if the file exists, if a named topic cannot be read, or if a partition has no leader for two minutes. No file is changed then.
@@ -124,9 +138,48 @@ impl Capture {
         let file = file.into();
         blocking(move || {
             self.file = Some(self.client_file()?);
-            self.write(&file, &watch)
+            if is_folder_name(&file) {
+                self.write_folder(&file, &watch)
+            } else {
+                Ok(self.write(&file, &|| create(&file, self.force), &watch)?.0)
+            }
         })
         .await
+    }
+
+    fn write_folder(&self, path: &Path, watch: &dyn Fn(DrillEvent<'_>)) -> Result<Captured, Error> {
+        folder::check(path, self.force)?;
+        // The temporary folder may be in memory.
+        let disk = path.ancestors().find(|above| above.is_dir()).unwrap_or(Path::new("."));
+        let (captured, file) = self.write(path, &|| Ok(CaptureFile::unnamed(disk)?), watch)?;
+        watch(DrillEvent::Step {
+            title: "writing the folder",
+            bytes: 0,
+        });
+        let seed = Seed::of(OpenBackup::of_open(file, path)?, Kind::Folder(path.to_owned()));
+        let unpacked = seed.look()?.write_folder(path, self.force, &[], &self.cancel)?;
+        unpacked
+            .warnings
+            .iter()
+            .for_each(|text| watch(DrillEvent::Warning(text)));
+        Ok(Captured {
+            bytes: unpacked.bytes,
+            schemas: unpacked.schemas,
+            undecoded: Some(unpacked.undecoded),
+            warnings: [captured.warnings, unpacked.warnings].concat(),
+            ..captured
+        })
+    }
+
+    /// Captures a branch into a file without a name. Also returns the warnings. This blocks.
+    pub(super) fn unnamed(&self, branch: &str) -> Result<(OpenBackup, Vec<String>), Error> {
+        let (captured, file) = self.write(
+            Path::new(branch),
+            &|| Ok(CaptureFile::unnamed(&std::env::temp_dir())?),
+            &|_| {},
+        )?;
+        let warnings = captured.warnings.into_iter().filter(|text| text != NO_TOPIC);
+        Ok((OpenBackup::of_open(file, &captured.file)?, warnings.collect()))
     }
 
     /// Checks that the file could be written, and that the brokers answer if any are named yet. This blocks.
@@ -135,7 +188,11 @@ impl Capture {
     /// Fails if it exists, or if its folder takes no files, or as [`Self::run`] does.
     #[doc(hidden)]
     pub fn check(&self, file: &Path) -> Result<(), Error> {
-        self.create(file)?;
+        if is_folder_name(file) {
+            folder::check(file, self.force)?;
+        } else {
+            create(file, self.force)?;
+        }
         if self.bootstrap.is_empty() {
             Ok(())
         } else {
@@ -206,14 +263,13 @@ impl Capture {
         self.since.is_some() || self.last.is_some()
     }
 
-    fn create(&self, file: &Path) -> Result<CaptureFile, Error> {
-        CaptureFile::create(file, self.force).map_err(|error| match error {
-            StoreError::Taken(_) => Error::from_cause(Outcome::Usage, error).hint("--force overwrites it"),
-            error => error.into(),
-        })
-    }
-
-    fn write(&self, file: &Path, watch: &dyn Fn(DrillEvent<'_>)) -> Result<Captured, Error> {
+    /// `create` makes an empty output, once for each attempt.
+    fn write(
+        &self,
+        file: &Path,
+        create: &dyn Fn() -> Result<CaptureFile, Error>,
+        watch: &dyn Fn(DrillEvent<'_>),
+    ) -> Result<(Captured, File), Error> {
         let (mut vanished, mut told, mut attempts) = (BTreeSet::new(), BTreeSet::new(), 0);
         let mut tell = |selection: &Selection<'_>| {
             let warnings = self.warnings(selection);
@@ -222,10 +278,10 @@ impl Capture {
             warnings
         };
         // A file that cannot be written is the first thing to tell.
-        let mut cluster = self.create(file).and_then(|_| self.connect())?;
+        let mut cluster = create().and_then(|_| self.connect())?;
         let schemas = SchemaSource::of(self)?;
         loop {
-            let (output, begun) = (self.create(file)?, Timestamp::now());
+            let (output, begun) = (create()?, Timestamp::now());
             await_topics(self, &mut cluster)?;
             if self.command_config.is_some() && cluster.topics.keys().all(|name| kbo_core::topics::is_internal(name)) {
                 let hint = "grant READ, DESCRIBE and DESCRIBE_CONFIGS on the topics";
@@ -243,8 +299,10 @@ impl Capture {
                 is_branch: self.branch.is_some(),
                 // A branch has the id of its source, and schemas of its own.
                 cluster_id: self.branch.is_none().then(|| cluster.cluster_id().to_owned()),
+                is_of_folder: false,
+                is_made_up: self.branch.as_ref().is_some_and(|branch| branch.is_made_up),
             };
-            let (spool, mut count) = (output.spool()?, 0);
+            let (spool, reader, mut count) = (output.spool()?, output.reader()?, 0);
             attempts += 1;
             match output.write(begun, source, |dir| {
                 let usage = Reading::new(&mut selection, spool, schemas.needs_all_names(), watch).fill(dir)?;
@@ -254,7 +312,9 @@ impl Capture {
                 Ok(())
             }) {
                 Ok((manifest, bytes)) => {
-                    return Ok(Captured {
+                    let captured = Captured {
+                        is_made_up: manifest.is_made_up(),
+                        undecoded: None,
                         id: manifest.id,
                         file: file.to_owned(),
                         bytes,
@@ -263,7 +323,8 @@ impl Capture {
                         topics: selection.topics.into_keys().collect(),
                         groups: selection.groups.into_keys().collect(),
                         vanished: selection.vanished.into_iter().collect(),
-                    });
+                    };
+                    return Ok((captured, reader));
                 }
                 Err(Halt::Failed(error)) => return Err(error),
                 Err(Halt::Outdated(why)) if attempts == ATTEMPTS => {
@@ -281,7 +342,7 @@ impl Capture {
     fn warnings(&self, selection: &Selection<'_>) -> Vec<String> {
         let mut warnings = Vec::from_iter(selection.warnings());
         if !selection.vanished.is_empty() {
-            let names = Vec::from_iter(selection.vanished.iter().cloned()).join(", ");
+            let names = some_of(&Vec::from_iter(selection.vanished.iter().cloned()));
             warnings.push(format!(
                 "these topics were deleted meanwhile, and are left out: {names}"
             ));
@@ -303,4 +364,16 @@ impl Capture {
             None => enter_by_file(&self.client_file()?, &self.cancel, enter),
         }
     }
+}
+
+pub(super) fn create(file: &Path, force: bool) -> Result<CaptureFile, Error> {
+    if file.is_dir() {
+        return Err(
+            Error::usage(format!("{} is a folder", file.display())).hint("to write a folder, end its name with /")
+        );
+    }
+    CaptureFile::create(file, force).map_err(|error| match error {
+        StoreError::Taken(_) => Error::from_cause(Outcome::Usage, error).hint("--force overwrites it"),
+        error => error.into(),
+    })
 }

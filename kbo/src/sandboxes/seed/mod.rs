@@ -1,6 +1,7 @@
-//! Seed files: test data with their offsets in one file, which needs neither a kbo.toml nor a cluster.
+//! Seeds: test data with their offsets in a file or a folder, which need neither a kbo.toml nor a cluster.
 
 mod capture;
+mod folder;
 mod moment;
 mod reading;
 mod schemas;
@@ -10,11 +11,14 @@ mod trust;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 pub use capture::{Capture, Captured};
+use folder::Folder;
+pub use folder::{Unpacked, is_folder_name};
 use jiff::Timestamp;
 use kbo_archive::store::capture::CaptureFile;
 use kbo_archive::store::{OpenBackup, verify_held};
@@ -28,7 +32,7 @@ pub(crate) use selection::matching;
 use super::branch::{Branch, Branching, Image, Imaging, Origin};
 use super::drill::DrillEvent;
 use crate::access::program::Program;
-use crate::catalog::{Contents, VerifyMode, VerifyReport};
+use crate::catalog::{Contents, Endpoint, VerifyMode, VerifyReport};
 use crate::error::OrUsage;
 use crate::records::replay::{Replay, ReplayEvent, Replayed, Target, blocking, only, run_each};
 use crate::{Cancel, Error};
@@ -39,27 +43,40 @@ pub fn mangled(path: &Path) -> Option<Error> {
     Some(Error::new(crate::Outcome::Damaged, text).hint(hint))
 }
 
-/// An exported backup or a [`Capture`], open where it lies.
+/// Where a seed comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Empty,
+    File(PathBuf),
+    Folder(PathBuf),
+    /// What a running branch with this name had a moment ago.
+    Branch(String),
+}
+
+/// An exported backup, a [`Capture`], or a folder of text.
 #[derive(Clone)]
 pub struct Seed {
-    /// `None` for the empty one.
-    path: Option<PathBuf>,
+    pub(crate) kind: Kind,
+    warnings: Vec<String>,
     pub(crate) backup: Arc<OpenBackup>,
     pub(crate) program: Program,
     pub(crate) cancel: Cancel,
 }
 
 impl Seed {
-    /// Opens a file. Its records are verified when they are read.
+    /// Opens a file, whose records are verified when they are read, or reads a folder.
     ///
     /// # Errors
-    /// Fails if it cannot be read, or is no whole export or capture.
+    /// Fails if it cannot be read, or is no whole export or capture. A mistake in a folder is named by file, line and field.
     pub async fn open(path: impl Into<PathBuf>) -> Result<Self, Error> {
         let path = path.into();
         blocking(move || {
+            if path.is_dir() {
+                return Ok(Self::of(Folder::pack(&path)?, Kind::Folder(path)));
+            }
             kbo_disk::regular::open(&path).or_usage(|| format!("cannot open {}", path.display()))?;
             let backup = OpenBackup::of_file(&path).map_err(|error| mangled(&path).unwrap_or_else(|| error.into()))?;
-            Ok(Self::of(backup, Some(path)))
+            Ok(Self::of(backup, Kind::File(path)))
         })
         .await
     }
@@ -70,22 +87,37 @@ impl Seed {
     /// Fails if no temporary file can be written.
     pub async fn empty() -> Result<Self, Error> {
         blocking(|| {
-            let folder = tempfile::tempdir().or_usage(|| "cannot create a temporary folder".to_owned())?;
-            let path = folder.path().join("empty.tar");
+            let output = CaptureFile::unnamed(&std::env::temp_dir())?;
+            let (file, source) = (
+                output.reader()?,
+                CapturedSource {
+                    is_made_up: true,
+                    ..CapturedSource::default()
+                },
+            );
             // With a fixed time it has the same bytes each time, and finds its template again.
-            CaptureFile::create(&path, false)?.write::<Error>(
-                Timestamp::UNIX_EPOCH,
-                CapturedSource::default(),
-                |_| Ok(()),
-            )?;
-            Ok(Self::of(OpenBackup::of_file(&path)?, None))
+            output.write::<Error>(Timestamp::UNIX_EPOCH, source, |_| Ok(()))?;
+            Ok(Self::of(
+                OpenBackup::of_open(file, Path::new("the empty seed"))?,
+                Kind::Empty,
+            ))
         })
         .await
     }
 
-    fn of(backup: OpenBackup, path: Option<PathBuf>) -> Self {
+    /// This blocks.
+    pub(crate) fn of_branch(capture: &Capture, name: String) -> Result<Self, Error> {
+        let (backup, warnings) = capture.unnamed(&name)?;
+        Ok(Self {
+            warnings,
+            ..Self::of(backup, Kind::Branch(name))
+        })
+    }
+
+    fn of(backup: OpenBackup, kind: Kind) -> Self {
         Self {
-            path,
+            kind,
+            warnings: vec![],
             backup: Arc::new(backup),
             program: Program::default(),
             cancel: Cancel::default(),
@@ -103,7 +135,6 @@ impl Seed {
 
     #[doc(hidden)]
     #[must_use]
-    #[doc(hidden)]
     pub fn program_is_this(self) -> Self {
         Self {
             program: Program::This,
@@ -151,24 +182,50 @@ impl Seed {
     /// # Errors
     /// Fails if it is damaged.
     pub async fn contents(&self) -> Result<Contents, Error> {
-        let (id, Self { backup, cancel, .. }) = (self.id().clone(), self.clone());
-        let argument = kbo_core::text::quoted(&self.to_string());
-        blocking(move || {
-            let picture = look(
-                &*backup,
-                &Watch {
-                    progress: &|_, _| {},
-                    cancel: &|| cancel.is_asked(),
-                },
-            )?;
-            Ok(Contents {
-                id,
-                backup,
-                picture,
-                argument,
-            })
+        let this = self.clone();
+        blocking(move || this.look()).await
+    }
+
+    fn look(&self) -> Result<Contents, Error> {
+        let watch = Watch {
+            progress: &|_, _| {},
+            cancel: &|| self.cancel.is_asked(),
+        };
+        Ok(Contents {
+            id: self.id().clone(),
+            picture: look(&*self.backup, &watch)?,
+            backup: self.backup.clone(),
+            argument: kbo_core::text::quoted(&self.to_string()),
         })
-        .await
+    }
+
+    /// What it lacks of the running branch that it was read from.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Writes a folder or a running branch as one file, and returns its size.
+    ///
+    /// # Errors
+    /// Fails if it is a file already, or if the new one exists and `force` is not set.
+    #[doc(hidden)]
+    pub async fn pack(&self, to: Endpoint<'_, dyn Write + Send>, force: bool) -> Result<u64, Error> {
+        let bytes = self.backup.bytes().filter(|_| !matches!(self.kind, Kind::File(_)));
+        let mut bytes = bytes.ok_or_else(|| {
+            Error::usage(format!("{self} is a file already")).hint("to write it as a folder, end the new name with /")
+        })?;
+        match to {
+            Endpoint::File(path) => {
+                let output = capture::create(path, force)?;
+                blocking(move || Ok(output.copy(bytes)?)).await
+            }
+            Endpoint::Stream(mut output) => {
+                let mut copy =
+                    move || std::io::copy(&mut bytes, &mut output).and_then(|size| output.flush().map(|()| size));
+                blocking(move || copy().or_usage(|| "cannot write the seed".to_owned())).await
+            }
+        }
     }
 
     /// Verifies it. Damage is in the report.
@@ -263,14 +320,28 @@ impl Seed {
         run_each(replays, backup, picture, maps, target, watch).await
     }
 
-    pub(crate) fn path(&self) -> Option<&Path> {
-        self.path.as_deref()
+    /// The files that it is made of; `None` if they are not known.
+    pub(crate) fn files(&self) -> Option<Vec<PathBuf>> {
+        match &self.kind {
+            Kind::Empty => Some(vec![]),
+            Kind::File(path) => Some(vec![path.clone()]),
+            Kind::Folder(path) => Some(
+                folder::own_files(path)
+                    .ok()?
+                    .iter()
+                    .map(|name| path.join(name))
+                    .collect(),
+            ),
+            Kind::Branch(_) => None,
+        }
     }
 
     /// What the names of its branches begin with.
     pub(crate) fn name(&self) -> String {
-        let Some(path) = &self.path else {
-            return "empty".to_owned();
+        let path = match &self.kind {
+            Kind::Empty => return "empty".to_owned(),
+            Kind::Branch(_) => return "copy".to_owned(),
+            Kind::File(path) | Kind::Folder(path) => path,
         };
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
         stem.parse::<kbo_core::ids::BackupName>()
@@ -289,15 +360,16 @@ pub(crate) fn state_folder() -> Option<PathBuf> {
 
 impl fmt::Display for Seed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.path {
-            Some(path) => path.display().fmt(f),
-            None => f.write_str("the empty seed"),
+        match &self.kind {
+            Kind::File(path) | Kind::Folder(path) => path.display().fmt(f),
+            Kind::Branch(name) => f.write_str(name),
+            Kind::Empty => f.write_str("the empty seed"),
         }
     }
 }
 
 impl fmt::Debug for Seed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Seed").field(&self.path).finish()
+        f.debug_tuple("Seed").field(&self.kind).finish()
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use kbo_archive::store::capture::id_text;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::topics::Committed;
@@ -71,7 +72,12 @@ impl Selection<'_> {
                     [name.topic.clone()],
                 );
             }
+            let earlier = self.capture.begin_after.get(&name.topic);
             let topic = self.topics.entry(name.topic).or_default();
+            // A topic that was created again is all new.
+            if let Some((_, ends)) = earlier.filter(|(id, _)| id.as_ref().is_none_or(|id| *id == id_text(topic.id))) {
+                start = start.max(ends.get(&name.number).copied().unwrap_or(0));
+            }
             topic.partitions.insert(name.number, start.min(end)..end);
         }
         self.take_groups(groups);

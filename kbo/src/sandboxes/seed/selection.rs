@@ -6,8 +6,8 @@ use std::ops::Range;
 use kbo_archive::topics::Tally;
 use kbo_core::ports::node::{Cause, NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
-use kbo_core::text::one_line;
-use kbo_core::topics::{Committed, is_internal, is_of_a_vendor};
+use kbo_core::text::{one_line, some_of};
+use kbo_core::topics::{Committed, is_internal, is_of_a_vendor, is_topic_name};
 use kbo_kafka::files::records::records_of;
 use kbo_kafka::remote::{Answer, ClusterReader, Edge, Part, ReadSoFar, Settings};
 use kbo_sandbox::branch::is_record_of_connect;
@@ -255,7 +255,8 @@ impl<'a> Selection<'a> {
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let warnings = self.warnings.iter().filter(|(_, names)| !names.is_empty());
         warnings.map(|(text, names)| {
-            one_line(&format!("{text}: {}", Vec::from_iter(names.iter().cloned()).join(", "))).to_string()
+            tracing::debug!(?names, "{text}");
+            one_line(&format!("{text}: {}", some_of(&Vec::from_iter(names.iter().cloned())))).to_string()
         })
     }
 }
@@ -289,10 +290,7 @@ fn choose(patterns: &[String], excluded: &[String], all: BTreeSet<String>) -> Re
         chosen = &chosen - &matching("--exclude", pattern, &all)?;
     }
     // The names become folders.
-    match chosen
-        .iter()
-        .find(|name| name.len() > 249 || !name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)))
-    {
+    match chosen.iter().find(|name| !is_topic_name(name)) {
         Some(name) => Err(Error::new(
             Outcome::Refused,
             format!("Apache's Kafka has no topics with names like {name:?}"),

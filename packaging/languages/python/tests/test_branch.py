@@ -1,8 +1,11 @@
 """Runs against the installed wheel, with `kbo_seed=seed.tar`."""
 
 import multiprocessing
+import os
 import subprocess
+import sys
 import time
+from decimal import Decimal
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -61,3 +64,43 @@ def test_a_late_warning_follows_an_early_one(capsys):
     late = capsys.readouterr().err
     assert "removed while it was in use" in late
     assert "\0" not in late
+
+
+SUITE = """
+import subprocess
+
+def write(kafka, text):
+    subprocess.run(["kcat", "-b", kafka.bootstrap_servers, "-P", "-t", "orders"], input=text, text=True, check=True)
+
+def test_good(kafka):
+    write(kafka, "of-the-" + "good-test")
+
+def test_bad(kafka):
+    write(kafka, "of-the-" + "bad-test")
+    assert kafka.written() == []
+"""
+
+
+def test_written_has_what_came_after_a_folder(tmp_path):
+    (tmp_path / "orders.jsonl").write_text('{"key":"c1","value":"old"}')
+    with kbo.branch(tmp_path) as kafka:
+        assert kafka.written() == []
+        line = 'c2|{"id": 9007199254740993, "sum": 0.1, "rate": 0.12345678901234567890}'
+        command = ["kcat", "-b", kafka.bootstrap_servers, "-P", "-t", "orders", "-K|"]
+        subprocess.run(command, input=line, text=True, check=True)
+        value = {"id": 9007199254740993, "sum": 0.1, "rate": Decimal("0.12345678901234567890")}
+        assert kafka.written() == [{"topic": "orders", "partition": 0, "offset": 1, "key": "c2", "value": value}]
+        assert kafka.written("others") == []
+
+
+def test_a_failed_test_shows_its_records_and_only_its_branch_is_kept(tmp_path):
+    (tmp_path / "test_suite.py").write_text(SUITE)
+    how = {"cwd": tmp_path, "capture_output": True, "text": True, "env": os.environ | {"KBO_KEEP_FAILED": "1"}}
+    report = subprocess.run([sys.executable, "-m", "pytest"], check=False, **how).stdout
+    listed = subprocess.run([kbo.program(), "branches"], check=True, **how).stdout
+    subprocess.run([kbo.program(), "branches", "remove", "--all"], check=True, **how)
+    assert "1 failed, 1 passed" in report
+    assert '"value":"of-the-bad-test"' in report
+    assert "of-the-good-test" not in report
+    assert "test_suite.py::test_bad" in listed
+    assert "1 branch of" in listed

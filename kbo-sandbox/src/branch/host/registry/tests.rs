@@ -35,6 +35,7 @@ fn registry<const N: usize>(branches: [(&str, BranchRequest); N]) -> Registry {
             cluster_id: "4L6g3nShT-eMCtK--X86sw".parse().unwrap(),
             settings: Settings::default(),
             expectation: Expectation::default(),
+            is_made_up: false,
             schemas: Arc::default(),
             _folder: Scratch(PathBuf::new()),
         };
@@ -77,7 +78,10 @@ fn a_connected_client_keeps_its_branch() {
     let kafka = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let server = &registry.branches["used"].server;
     let gate = &server.gates[0];
-    assert!(gate.open(kafka.local_addr().unwrap(), &server.schema_registry, None, || ()).unwrap());
+    assert!(
+        gate.open(kafka.local_addr().unwrap(), &server.schema_registry, None, || ())
+            .unwrap()
+    );
     let client = TcpStream::connect(gate.address()).unwrap();
     let soon = || (0..500).inspect(|_| std::thread::sleep(MOMENT));
     assert!(soon().any(|_| gate.idle().is_zero()));

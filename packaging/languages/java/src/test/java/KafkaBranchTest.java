@@ -4,10 +4,15 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import kbo.junit.KafkaBranch;
 import kbo.junit.KboException;
@@ -15,7 +20,9 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Runs against the installed jar, in a folder with seed.tar. */
 class KafkaBranchTest {
@@ -51,6 +58,30 @@ class KafkaBranchTest {
     void anEmptyBranchHasARegistry() throws IOException {
         try (var subjects = URI.create(SHARED.schemaRegistryUrl() + "/subjects").toURL().openStream()) {
             assertEquals("[]", new String(subjects.readAllBytes()));
+        }
+    }
+
+    @Test
+    void aFailureHasWhatWasWrittenAfterAFolder(@TempDir Path seed) throws IOException {
+        Files.writeString(seed.resolve("orders.jsonl"), "{\"value\":\"old\"}");
+        try (var kafka = KafkaBranch.of(seed)) {
+            Process kcat = new ProcessBuilder("kcat", "-b", kafka.bootstrapServers(), "-P", "-t", "orders").start();
+            try (var input = kcat.outputWriter()) {
+                input.write("{ \"id\" : 7 , \"tags\": [ \" a\", true ] }");
+            }
+            assertEquals(0, kcat.onExit().join().exitValue());
+            var values = kafka.written("orders").stream().map(one -> one.get("value")).toList();
+            assertEquals(List.of(Map.of("id", 7L, "tags", List.of(" a", true))), values);
+
+            var failure = new AssertionError();
+            InvocationHandler failedTest = (_, method, _) -> switch (method.getName()) {
+                case "getExecutionException" -> Optional.of(failure);
+                case "getRequiredTestClass" -> KafkaBranchTest.class;
+                default -> KafkaBranchTest.class.getDeclaredMethod("aStartCanBeInterrupted");
+            };
+            Class<?>[] types = {ExtensionContext.class};
+            kafka.afterEach((ExtensionContext) Proxy.newProxyInstance(getClass().getClassLoader(), types, failedTest));
+            assertTrue(failure.getSuppressed()[0].getMessage().contains("\"offset\":1"));
         }
     }
 

@@ -14,19 +14,29 @@ import java.util.Map;
 
 /** A running {@code kbo branch}. */
 final class BranchProcess {
-    /** kbo removes the branch when this command ends, which it does with its input, and so with this JVM. */
+    private static final int FAILED = 90;
+    /**
+     * kbo removes the branch when this command ends, which it does with its input, and so with this JVM. A line there
+     * names a test that has failed.
+     */
     private static final String HOLD =
-        ": \"${KBO_STATE_DIR:?TMPDIR is not writable}\"; printf '%s\\n' \"$KBO_BRANCH\"; read -r _ || true";
+        ": \"${KBO_STATE_DIR:?TMPDIR is not writable}\"; printf '%s\\n' \"$KBO_BRANCH\"; read -r test || exit 0; "
+            + "printf %s \"$test\" > \"$KBO_STATE_DIR/kbo-failed-test\"; exit " + FAILED;
 
+    final String name;
+    /** The first of its tests that has failed, or null. */
+    volatile String failedTest;
     /** The address of each service. */
     final Map<String, String> addresses = new HashMap<>();
     final Path stateDir;
     /** Why the branch has no Schema Registry, or null if it has one. */
     final String noRegistry;
+    private final Path folder;
     private final Process process;
     private final InputStream messages;
 
     BranchProcess(List<String> arguments, Path folder) throws IOException {
+        this.folder = folder;
         var command = new ArrayList<>(List.of(Program.path().toString(), "branch", "--quiet"));
         command.addAll(arguments);
         command.addAll(List.of("--", "/bin/sh", "-c", HOLD));
@@ -49,6 +59,7 @@ final class BranchProcess {
             var endpoint = (Map<?, ?>) one;
             addresses.putIfAbsent((String) endpoint.get("service"), (String) endpoint.get("address"));
         }
+        name = (String) told.get("name");
         stateDir = Path.of((String) told.get("state_dir"));
         noRegistry = (String) told.get("no_registry");
         System.err.print(newMessages());
@@ -68,12 +79,35 @@ final class BranchProcess {
         }
     }
 
+    /** What a command of kbo prints of this branch. */
+    String output(String verb, String... options) throws IOException {
+        var command = new ArrayList<>(List.of(Program.path().toString(), verb, name, "--quiet"));
+        command.addAll(List.of(options));
+        Path log = Files.createTempFile("kbo", ".log");
+        try {
+            Process reader = new ProcessBuilder(command).directory(folder.toFile()).redirectError(log.toFile()).start();
+            String text = new String(reader.getInputStream().readAllBytes(), UTF_8);
+            int code = reader.onExit().join().exitValue();
+            if (code != 0) {
+                throw new KboException(Files.readString(log).strip(), code);
+            }
+            System.err.print(Files.readString(log));
+            return text;
+        } finally {
+            Files.delete(log);
+        }
+    }
+
     void end() throws IOException {
         try (messages) {
-            process.getOutputStream().close();
+            try (var input = process.getOutputStream()) {
+                if (failedTest != null && process.isAlive()) {
+                    input.write((failedTest + "\n").getBytes(UTF_8));
+                }
+            }
             int code = process.onExit().join().exitValue();
             String text = newMessages();
-            if (code != 0) {
+            if (code != 0 && code != FAILED) {
                 throw new KboException(text.isBlank() ? "kbo has ended with " + code : text.strip(), code);
             }
             System.err.print(text);

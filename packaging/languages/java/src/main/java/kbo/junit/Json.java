@@ -7,8 +7,8 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Reads the JSON that kbo writes, which is valid and has no white space. Java has no parser, and a library would
- * compete with the version that the tests use.
+ * Reads the JSON that kbo writes, which is valid. Java has no parser, and a library would compete with
+ * the version that the tests use.
  */
 final class Json {
     private final String text;
@@ -24,21 +24,21 @@ final class Json {
     }
 
     private Object value() {
-        if (skip("{")) {
+        if (skipToken("{")) {
             Map<String, Object> fields = new LinkedHashMap<>();
-            while (!skip("}")) {
+            while (!skipToken("}")) {
                 String name = (String) value();
-                skip(":");
+                skipToken(":");
                 fields.put(name, value());
-                skip(",");
+                skipToken(",");
             }
             return fields;
         }
         if (skip("[")) {
             List<Object> items = new ArrayList<>();
-            while (!skip("]")) {
+            while (!skipToken("]")) {
                 items.add(value());
-                skip(",");
+                skipToken(",");
             }
             return items;
         }
@@ -62,7 +62,7 @@ final class Json {
 
     private Object literal() {
         int start = at;
-        while (at < text.length() && ",]}".indexOf(text.charAt(at)) < 0) {
+        while (at < text.length() && ",]} ".indexOf(text.charAt(at)) < 0) {
             at++;
         }
         String word = text.substring(start, at);
@@ -77,6 +77,14 @@ final class Json {
                 }
             }
         };
+    }
+
+    /** The value of a record is as its producer has written it, but on one line. */
+    private boolean skipToken(String token) {
+        while (text.startsWith(" ", at)) {
+            at++;
+        }
+        return skip(token);
     }
 
     private boolean skip(String token) {

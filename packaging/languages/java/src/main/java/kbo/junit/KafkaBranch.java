@@ -5,18 +5,21 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
+import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
 import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
 import org.junit.jupiter.api.extension.ExtensionContext.Store;
+import org.opentest4j.TestAbortedException;
 
 /**
  * A private Kafka. Register it with {@code @RegisterExtension}: in a static field the class has one, and otherwise
  * each instance of the class, which by default is each test.
  */
-public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback, AutoCloseable {
+public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback, AfterEachCallback, AutoCloseable {
     private static final Namespace BRANCHES = Namespace.create(KafkaBranch.class);
 
     private final List<String> arguments;
@@ -29,12 +32,12 @@ public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback,
         this.folder = folder;
     }
 
-    /** Serves a seed file, or the backup with this name. */
+    /** Serves a seed file, a folder, or the backup with this name. */
     public static KafkaBranch of(String seed) {
         return new KafkaBranch(List.of(seed), Path.of("."));
     }
 
-    /** Serves a seed file. */
+    /** Serves a seed file or a folder. */
     public static KafkaBranch of(Path file) {
         return of(file.toAbsolutePath().toString());
     }
@@ -78,6 +81,62 @@ public final class KafkaBranch implements BeforeAllCallback, BeforeEachCallback,
     /** An empty folder for the {@code state.dir} of Kafka Streams. It goes with the branch. */
     public Path stateDir() {
         return running().stateDir;
+    }
+
+    /** The name by which the commands of kbo know it. */
+    public String name() {
+        return running().name;
+    }
+
+    /**
+     * The committed records that were written since the seed, by topic, partition and offset. Each is a line of
+     * {@code kbo cat --decode} without its timestamp, made of Map, List, String, Long, BigDecimal, Boolean and null.
+     */
+    public List<Map<String, Object>> written() {
+        return output("cat", "--new", "--decode").lines().map(KafkaBranch::parseRecord).toList();
+    }
+
+    /** Those of one topic. */
+    public List<Map<String, Object>> written(String topic) {
+        return written().stream().filter(one -> topic.equals(one.get("topic"))).toList();
+    }
+
+    /** The first of those records and the broker's warnings. The failure of a test has this text attached. */
+    public String explain() {
+        try {
+            return output("show").strip();
+        } catch (KboException error) {
+            return error.getMessage();
+        }
+    }
+
+    @SuppressWarnings("unchecked") // Each line is an object.
+    private static Map<String, Object> parseRecord(String line) {
+        var fields = (Map<String, Object>) Json.parse(line);
+        fields.remove("timestamp");
+        return fields;
+    }
+
+    private String output(String verb, String... options) {
+        try {
+            return running().output(verb, options);
+        } catch (IOException error) {
+            throw new KboException("cannot run kbo: " + error, error);
+        }
+    }
+
+    @Override
+    public synchronized void afterEach(ExtensionContext context) {
+        Throwable failure = context.getExecutionException().orElse(null);
+        if (process == null || failure == null || failure instanceof TestAbortedException) {
+            return;
+        }
+        if (process.failedTest == null) {
+            process.failedTest = context.getRequiredTestClass().getName() + "." + context.getRequiredTestMethod().getName();
+        }
+        var explanation = new KboException(explain(), -1);
+        explanation.setStackTrace(new StackTraceElement[0]);
+        failure.addSuppressed(explanation);
     }
 
     @Override

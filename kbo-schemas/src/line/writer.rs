@@ -1,15 +1,11 @@
-//! A record as a line of JSON. Bytes that are no text are in base64, in a field of their own.
+//! Writes a line.
 
-use std::io::Write;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kbo_kafka::files::records::Record;
-use serde::Serialize;
 
 use crate::decoder::{Decoder, Rendered};
 use crate::frame::Side;
+use crate::json::{put, put_base64};
 
 /// Writes records one after the other.
 pub struct LineWriter<'a> {
@@ -17,6 +13,10 @@ pub struct LineWriter<'a> {
     pub decoder: Option<Decoder<'a>>,
     /// The records of which a key or a value has stayed in base64.
     pub undecoded: u64,
+    /// The JSON that begins each line.
+    head: Vec<u8>,
+    /// Whether the topic has a schema for keys, and one for values.
+    has_schemas: [bool; 2],
     /// The last second that was written, and its text without the zone.
     second: (i64, String),
 }
@@ -26,13 +26,28 @@ impl<'a> LineWriter<'a> {
         Self {
             decoder,
             undecoded: 0,
+            head: b"{".to_vec(),
+            has_schemas: [false; 2],
             second: (i64::MIN, String::new()),
         }
     }
 
+    /// The next records are of this topic. With `is_named`, their lines say so.
+    pub fn begin_topic(&mut self, topic: &str, is_named: bool) {
+        self.head.truncate(1);
+        if is_named {
+            self.head.extend_from_slice(b"\"topic\":");
+            put(&mut self.head, topic);
+            self.head.push(b',');
+        }
+        let usual = self.decoder.as_ref().map(|decoder| decoder.schemas.of_topic(topic));
+        self.has_schemas = usual.unwrap_or_default().map(|id| id.is_some());
+    }
+
     /// Appends a record, without the end of its line.
     pub fn write(&mut self, line: &mut Vec<u8>, partition: i32, record: &Record<'_>) {
-        line.extend_from_slice(b"{\"partition\":");
+        line.extend_from_slice(&self.head);
+        line.extend_from_slice(b"\"partition\":");
         put(line, &partition);
         line.extend_from_slice(b",\"offset\":");
         put(line, &record.offset);
@@ -50,6 +65,23 @@ impl<'a> LineWriter<'a> {
             let rendered = self.render(record, side, line);
             is_undecoded |= matches!(rendered, Rendered::Bytes(_));
             put_rendered(line, side, rendered);
+            match (rendered, &mut self.decoder) {
+                // Otherwise the line would mean data for the topic's schema.
+                (Rendered::Text(_) | Rendered::Json(_), _) if self.has_schemas[side as usize] => {
+                    put_key(line, side, "_schema_id");
+                    line.extend_from_slice(b"null");
+                }
+                (
+                    Rendered::Decoded(_),
+                    Some(Decoder {
+                        message: Some(name), ..
+                    }),
+                ) => {
+                    put_key(line, side, "_message");
+                    put(line, name);
+                }
+                _ => {}
+            }
         }
         self.undecoded += u64::from(is_undecoded);
         for (at, (name, value)) in record.headers.iter().enumerate() {
@@ -58,7 +90,12 @@ impl<'a> LineWriter<'a> {
             } else {
                 b",{\"name\":"
             });
-            put(line, &String::from_utf8_lossy(name));
+            if self.decoder.is_some() && str::from_utf8(name).is_err() {
+                line.extend_from_slice(b"null,\"name_base64\":");
+                put_base64(line, name);
+            } else {
+                put(line, &String::from_utf8_lossy(name));
+            }
             put_key(line, Side::Value, "");
             put_rendered(line, Side::Value, Rendered::plain(*value));
             line.push(b'}');
@@ -113,25 +150,5 @@ fn put_rendered(line: &mut Vec<u8>, side: Side, rendered: Rendered<'_>) {
             put_key(line, side, "_base64");
             put_base64(line, bytes);
         }
-    }
-}
-
-/// Appends a text or a number as JSON.
-pub(crate) fn put<T: Serialize + ?Sized>(json: &mut Vec<u8>, value: &T) {
-    // Neither they nor a vector can fail.
-    let _ = serde_json::to_writer(json, value);
-}
-
-pub(crate) fn put_base64(json: &mut Vec<u8>, bytes: &[u8]) {
-    let _ = write!(json, "\"{}\"", STANDARD.encode(bytes));
-}
-
-/// JSON has no numbers for these three, so they are the texts that Avro and Protobuf have for them.
-pub(crate) fn put_float<T: Serialize + Into<f64> + Copy>(json: &mut Vec<u8>, number: T) {
-    match number.into() {
-        wide if wide.is_nan() => put(json, "NaN"),
-        f64::INFINITY => put(json, "Infinity"),
-        f64::NEG_INFINITY => put(json, "-Infinity"),
-        _ => put(json, &number),
     }
 }

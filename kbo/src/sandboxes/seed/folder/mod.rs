@@ -1,0 +1,191 @@
+//! A seed as a folder of text: `seed.toml`, a file of lines for each topic, and `schemas/`.
+//!
+//! No reader knows folders. Each is packed into a capture without a name, which has the same bytes as long as the folder has the same
+//! content, and so finds its template again.
+//!
+//! | Module | Holds |
+//! |---|---|
+//! | `description` | what `seed.toml` says, and where |
+//! | `packing` | from a folder to a capture |
+//! | `writing`, `staging` | from any backup to a folder; how that takes the place of an earlier one |
+
+mod description;
+mod packing;
+mod staging;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::{Path, PathBuf};
+
+use description::Description;
+use kbo_core::text::one_line;
+use kbo_disk::regular;
+use kbo_schemas::{MOST_BYTES, SchemaFile, Schemas};
+pub(super) use staging::check;
+pub use writing::Unpacked;
+
+use crate::Error;
+use crate::error::OrUsage;
+
+const DESCRIPTION: &str = "seed.toml";
+const LINES: &str = "jsonl";
+const SCHEMAS: &str = "schemas";
+/// The bytes of a line, and of a file that is read at once.
+const LONGEST: u64 = 256 << 20;
+/// Links can lead in a circle.
+const MOST_ENTRIES: usize = 200_000;
+/// Data are nested as deeply as their decoder allows, and each level is a few calls.
+const STACK: usize = 64 << 20;
+
+/// Whether a path to write means a folder.
+pub fn is_folder_name(path: &Path) -> bool {
+    path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}
+
+/// The files that make a seed of a folder, by their paths in it. Hidden ones, and all others, are their owner's business.
+pub(crate) fn own_files(folder: &Path) -> Result<Vec<String>, Error> {
+    let (mut files, mut folders, mut count) = (vec![], vec![String::new()], 0);
+    while let Some(within) = folders.pop() {
+        let path = folder.join(&within);
+        let entries = path.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        for entry in entries.or_usage(|| format!("cannot read {}", path.display()))? {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            count += 1;
+            if count > MOST_ENTRIES {
+                return Err(Error::usage(format!(
+                    "{} has more than 200,000 files",
+                    folder.display()
+                )));
+            } else if name.starts_with('.') {
+            } else if entry.path().is_dir() {
+                folders.extend((name == SCHEMAS || !within.is_empty()).then(|| format!("{within}{name}/")));
+            } else if within.is_empty() {
+                files.extend((name == DESCRIPTION || topic_of(&name).is_some()).then_some(name));
+            } else if SchemaFile::is_name(&name) {
+                files.push(format!("{within}{name}"));
+            }
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// The topic that a file of lines has by its name.
+fn topic_of(file: &str) -> Option<&str> {
+    let (stem, extension) = file.rsplit_once('.')?;
+    (extension.eq_ignore_ascii_case(LINES) && !file.contains('/')).then_some(stem)
+}
+
+/// A folder of which all but the lines are read.
+pub(super) struct Folder {
+    path: PathBuf,
+    files: Vec<String>,
+    description: Description,
+    schemas: Schemas,
+}
+
+impl Folder {
+    fn open(path: &Path) -> Result<Self, Error> {
+        let (files, text) = (own_files(path)?, |name: &str| {
+            let file = path.join(name);
+            regular::read_given(&file, LONGEST).or_usage(|| format!("cannot read {}", file.display()))
+        });
+        if files.is_empty() {
+            return Err(Error::usage(format!("{} is no seed: it has neither a {DESCRIPTION} nor a file such as orders.{LINES}", path.display()))
+                .hint("put each topic's records into TOPIC.jsonl, one on each line, such as {\"key\":\"c1\",\"value\":{\"id\":1}}"));
+        }
+        let toml = files.iter().find(|name| *name == DESCRIPTION).map(|name| text(name));
+        let mut description = Description::parse(path.join(DESCRIPTION), toml.transpose()?.unwrap_or_default())?;
+        let (mut schema_files, mut bytes) = (vec![], 0);
+        for file in &files {
+            let Some((_, name)) = file.split_once('/') else {
+                continue;
+            };
+            let (text, entry) = (text(file)?, description.schemas.remove(name).unwrap_or_default());
+            bytes += text.len();
+            if bytes > MOST_BYTES {
+                return Err(Error::usage(format!(
+                    "{} has more than 256 MiB of schemas",
+                    path.display()
+                )));
+            }
+            schema_files.push(SchemaFile {
+                name: name.to_owned(),
+                text,
+                entry,
+            });
+        }
+        if let Some(name) = description.schemas.keys().next() {
+            return Err(description.mistake(
+                &format!("schemas.{name}"),
+                format!("there is no such file in {SCHEMAS}/"),
+            ));
+        }
+        let schemas = Schemas::from_files(&schema_files, &description.registry);
+        let schemas = schemas.map_err(|(name, why)| mistake(&path.join(SCHEMAS).join(name), None, why))?;
+        Ok(Self {
+            path: path.to_owned(),
+            files,
+            description,
+            schemas,
+        })
+    }
+
+    /// Passes on the lines of a file that are not empty, each with its number, until `take` returns false.
+    fn lines(&self, file: &str, mut take: impl FnMut(u64, &str) -> Result<bool, Error>) -> Result<(), Error> {
+        let path = self.path.join(file);
+        let unread = || format!("cannot read {}", path.display());
+        let (mut input, mut bytes) = (text_of(&path).or_usage(unread)?, vec![]);
+        for number in 1.. {
+            bytes.clear();
+            let length = (&mut input)
+                .take(LONGEST + 1)
+                .read_until(b'\n', &mut bytes)
+                .or_usage(unread)?;
+            if length as u64 > LONGEST {
+                return Err(mistake(&path, Some(number), "it is longer than 256 MiB"));
+            }
+            let line = str::from_utf8(&bytes).map_err(|_| {
+                mistake(&path, Some(number), "it is not in UTF-8")
+                    .hint("save the file as UTF-8; bytes that are no text go into value_base64")
+            })?;
+            // Files that were joined have a byte order mark in their middle.
+            let line = line.trim_start_matches('\u{feff}').trim_ascii_end();
+            if length == 0 || !line.is_empty() && !take(number, line)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A file in UTF-8 may have any size. No such text begins with the mark of UTF-16.
+fn text_of(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    let mut file = BufReader::with_capacity(1 << 18, regular::open(path)?);
+    Ok(match file.fill_buf()? {
+        [0xfe | 0xff, ..] => Box::new(Cursor::new(regular::read_given(path, LONGEST)?)),
+        _ => Box::new(file),
+    })
+}
+
+fn mistake(file: &Path, line: Option<u64>, why: impl Display) -> Error {
+    let line = line.map(|number| format!(":{number}")).unwrap_or_default();
+    Error::usage(one_line(&format!("{}{line}: {why}", file.display())))
+}
+
+/// Keeps other kbos from reading or writing the folder meanwhile, where its filesystem has locks.
+fn locked(folder: &Path, lock: fn(&File) -> io::Result<()>) -> Option<File> {
+    File::open(folder).ok().filter(|folder| lock(folder).is_ok())
+}
+
+fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work);
+        let ended = thread.or_usage(|| "cannot start a thread".to_owned())?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

@@ -1,0 +1,297 @@
+//! Packs a folder into a capture. The lines of a topic may be in any order of partitions, so their batches wait in a spool.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::Path;
+
+use jiff::Timestamp;
+use kbo_archive::store::OpenBackup;
+use kbo_archive::store::capture::{CaptureFile, LogDir, Spool, Spooled};
+use kbo_core::manifest::CapturedSource;
+use kbo_core::ports::topics::PartitionName;
+use kbo_core::text::counted;
+use kbo_core::topics::{is_internal, is_topic_name};
+use kbo_kafka::files::encoding::{BatchBuilder, Origin, marker};
+use kbo_kafka::files::records::Record;
+use kbo_schemas::{LineReader, Mistake};
+
+use super::description::TopicEntry;
+use super::{DESCRIPTION, Folder, LINES, locked, mistake, on_a_deep_stack, staging, topic_of};
+use crate::Error;
+use crate::records::replay::partition_of;
+
+/// Those of all topics.
+const MOST_PARTITIONS: usize = 200_000;
+/// Kafka adds to offsets, and must not overflow.
+const LAST_OFFSET: u64 = 1 << 62;
+/// The bytes of a batch, and those of all batches that are not full yet.
+const BATCH: usize = 64 << 10;
+const PENDING: usize = 16 << 20;
+
+struct Topic<'f> {
+    name: &'f str,
+    entry: &'f TopicEntry,
+    file: Option<&'f str>,
+    partitions: usize,
+}
+
+/// A partition whose lines are being read.
+#[derive(Default)]
+struct Lane {
+    /// `None` until seed.toml or a record tells it.
+    start: Option<i64>,
+    next: i64,
+    /// The records before `next`, as far as they have no gap.
+    batch: BatchBuilder,
+    /// Batches that are not in the spool yet.
+    sealed: Vec<u8>,
+    spooled: Spooled,
+}
+
+impl Lane {
+    fn add(&mut self, record: &Record<'_>, offset: i64, most: usize) {
+        if offset != self.next || !self.batch.add(record, most) {
+            self.seal();
+            self.batch.add(record, most);
+        }
+        self.start.get_or_insert(offset);
+        self.next = offset + 1;
+    }
+
+    fn seal(&mut self) {
+        let batch = std::mem::take(&mut self.batch);
+        if let count @ 1.. = (batch.records() as u64).cast_signed() {
+            self.sealed.extend(batch.stored(self.next - count));
+        }
+    }
+
+    fn flush(&mut self, name: &PartitionName, spool: &mut Spool) -> Result<(), Error> {
+        let batches = std::mem::take(&mut self.sealed);
+        Ok(spool.append((name, &mut self.spooled), &batches, Some(vec![]), self.next)?)
+    }
+}
+
+impl Folder {
+    /// This blocks.
+    pub(in crate::sandboxes::seed) fn pack(path: &Path) -> Result<OpenBackup, Error> {
+        let _lock = locked(path, std::fs::File::lock_shared);
+        staging::refuse_half_replaced(path)?;
+        on_a_deep_stack(|| Self::open(path)?.packed())
+    }
+
+    fn packed(&self) -> Result<OpenBackup, Error> {
+        let (described, unnamed) = (&self.description, TopicEntry::default());
+        let source = CapturedSource {
+            settings: described.broker_settings()?,
+            is_branch: !described.topics.values().any(|entry| entry.replicas == Some(1)),
+            cluster_id: None,
+            is_of_folder: true,
+            is_made_up: !described.captured,
+        };
+        let usual = source
+            .settings
+            .get("num.partitions")
+            .and_then(|number| number.parse().ok());
+        let topics = self.topics(&unnamed, usual.unwrap_or(1))?;
+        let output = CaptureFile::unnamed(&std::env::temp_dir())?;
+        let (mut spool, file) = (output.spool()?, output.reader()?);
+        output.write::<Error>(Timestamp::UNIX_EPOCH, source, |dir| {
+            let (mut reader, mut offsets) = (LineReader::new(&self.schemas), BTreeMap::new());
+            for topic in &topics {
+                let (replicas, settings) = (topic.entry.replicas.unwrap_or(1), described.topic_settings(topic.name)?);
+                dir.topic(topic.name, [0; 16], replicas.into(), settings);
+                let lanes = self.read(topic, &mut reader, &mut spool)?;
+                offsets.insert(topic.name, drain(topic, lanes, &spool, dir)?);
+                spool.clear()?;
+            }
+            dir.groups(&described.groups(&offsets)?)?;
+            dir.schemas = (!self.schemas.is_empty() || self.schemas.has_settings()).then(|| self.schemas.to_json());
+            Ok(())
+        })?;
+        Ok(OpenBackup::of_open(file, &self.path)?)
+    }
+
+    /// Each file of lines with its topic, and the topics that have none.
+    pub(super) fn topic_files(&self) -> Result<BTreeMap<&str, Option<&str>>, Error> {
+        let (described, mut topics) = (&self.description, BTreeMap::new());
+        let mut files = BTreeSet::from_iter(
+            self.files
+                .iter()
+                .map(String::as_str)
+                .filter(|file| topic_of(file).is_some()),
+        );
+        for (name, entry) in &described.topics {
+            let missing = || {
+                described.mistake(
+                    &format!("topics.{name}.file"),
+                    format!("the folder has no such .{LINES}, or another topic has it"),
+                )
+            };
+            let file = entry.file.as_deref().map(|file| files.take(file).ok_or_else(missing));
+            topics.insert(name.as_str(), file.transpose()?);
+        }
+        for file in files {
+            if let Some(Some(other)) = topics.insert(topic_of(file).unwrap_or_default(), Some(file)) {
+                return Err(mistake(
+                    &self.path.join(file),
+                    None,
+                    format!("its topic has its records in {other}"),
+                ));
+            }
+        }
+        for (name, file) in &topics {
+            let wrong = |why| match file {
+                Some(file) if !described.topics.contains_key(*name) => mistake(&self.path.join(file), None, why),
+                _ => described.mistake(&format!("topics.{name}"), why),
+            };
+            if !is_topic_name(name) || is_internal(name) {
+                let hint = format!(
+                    "use up to 249 letters, digits, dots, underscores and hyphens; groups go into {DESCRIPTION}"
+                );
+                return Err(wrong(format!("a seed cannot have a topic {name:?}")).hint(hint));
+            }
+            let mut misnamed = ["json", "ndjson", "jsonl.txt"]
+                .into_iter()
+                .map(|ending| format!("{name}.{ending}"));
+            if let Some(other) = misnamed.find(|other| file.is_none() && self.path.join(other).is_file()) {
+                return Err(wrong(format!("kbo does not read {other}"))
+                    .hint(format!("name it {name}.{LINES}, with a record on each line")));
+            }
+        }
+        Ok(topics)
+    }
+
+    /// A topic has the `usual` number of partitions, unless seed.toml has another one or its lines name more.
+    fn topics<'f>(&'f self, unnamed: &'f TopicEntry, usual: usize) -> Result<Vec<Topic<'f>>, Error> {
+        let (mut topics, mut all) = (vec![], 0);
+        for (name, file) in self.topic_files()? {
+            let entry = self.description.topics.get(name).unwrap_or(unnamed);
+            let wrong = |key, why: &str| Err(self.description.mistake(&format!("topics.{name}.{key}"), why));
+            let lists = [
+                ("start_offsets", &entry.start_offsets),
+                ("end_offsets", &entry.end_offsets),
+            ];
+            let mut named = usual.max(entry.start_offsets.len()).max(entry.end_offsets.len());
+            if let (Some(file), None) = (file, entry.partitions) {
+                self.lines(file, |_, line| {
+                    let number = LineReader::partition_in(line).and_then(|number| usize::try_from(number).ok());
+                    named = named.max(
+                        number
+                            .filter(|number| *number < MOST_PARTITIONS)
+                            .map_or(0, |number| number + 1),
+                    );
+                    Ok(true)
+                })?;
+            }
+            let partitions = entry.partitions.map_or(named, |number| number as usize);
+            all += partitions;
+            if partitions == 0 || all > MOST_PARTITIONS {
+                return wrong("partitions", "a topic has at least one, and a seed at most 200,000");
+            } else if entry.replicas == Some(0) {
+                return wrong("replicas", "a topic has at least one");
+            } else if let Some((key, _)) = lists
+                .iter()
+                .find(|(_, list)| list.len() > partitions || list.iter().any(|offset| *offset > LAST_OFFSET))
+            {
+                return wrong(
+                    key,
+                    "it has more offsets than the topic has partitions, or one that is too large",
+                );
+            }
+            topics.push(Topic {
+                name,
+                entry,
+                file,
+                partitions,
+            });
+        }
+        Ok(topics)
+    }
+
+    fn read(&self, topic: &Topic<'_>, reader: &mut LineReader<'_>, spool: &mut Spool) -> Result<Vec<Lane>, Error> {
+        let lane = |number| {
+            let start = topic
+                .entry
+                .start_offsets
+                .get(number)
+                .map(|start: &u64| start.cast_signed());
+            Lane {
+                start,
+                next: start.unwrap_or(0),
+                ..Lane::default()
+            }
+        };
+        let (mut lanes, most) = (
+            Vec::from_iter((0..topic.partitions).map(lane)),
+            BATCH.min(PENDING / topic.partitions),
+        );
+        let Some(file) = topic.file else { return Ok(lanes) };
+        let count = i32::try_from(topic.partitions).unwrap_or(i32::MAX);
+        reader.begin_topic(topic.name);
+        self.lines(file, |number, text| {
+            let wrong = |why: Mistake| mistake(&self.path.join(file), Some(number), why);
+            let line = reader.read(text).map_err(wrong)?;
+            let partition = line
+                .partition
+                .or_else(|| Some(partition_of(line.record.key?, count)))
+                .unwrap_or(0);
+            let lane = lanes.get_mut(partition.unsigned_abs() as usize).ok_or_else(|| {
+                let why = format!("the topic has {}, and they count from 0", counted(count, "partition"));
+                wrong(Mistake::new(why).within("partition"))
+                    .hint(format!("set `partitions` of the topic in {DESCRIPTION}"))
+            })?;
+            let offset = line.offset.unwrap_or(lane.next);
+            if offset < lane.next {
+                let why = format!(
+                    "it must be at least {}, by the earlier lines and the start of partition {partition}",
+                    lane.next
+                );
+                return Err(
+                    wrong(Mistake::new(why).within("offset")).hint("without the field, a record gets the next offset")
+                );
+            }
+            lane.add(&line.record, offset, most);
+            if lane.sealed.len() > most / 2 {
+                lane.flush(&PartitionName::new(topic.name, partition), spool)?;
+            }
+            Ok(true)
+        })?;
+        Ok(lanes)
+    }
+}
+
+/// Writes the partitions of a topic, and returns their offsets.
+fn drain(
+    topic: &Topic<'_>,
+    lanes: Vec<Lane>,
+    spool: &Spool,
+    dir: &mut LogDir<'_, '_>,
+) -> Result<Vec<Range<i64>>, Error> {
+    let mut all = vec![];
+    for (number, mut lane) in (0..).zip(lanes) {
+        let end = topic
+            .entry
+            .end_offsets
+            .get(all.len())
+            .map_or(0, |end| end.cast_signed())
+            .max(lane.next);
+        let start = lane.start.unwrap_or(end);
+        lane.seal();
+        if start.max(lane.next) < end {
+            // A consumer gets past a gap only if a batch follows it, and it does not show a marker.
+            let producer = Origin {
+                id: 0,
+                epoch: 0,
+                sequence: -1,
+            };
+            lane.sealed
+                .extend(marker(end - 1, 0, producer, LineReader::USUAL_TIME, true));
+        }
+        let mut log = dir.partition(number, start..end)?;
+        spool.drain(lane.spooled, &mut log)?;
+        log.append(&lane.sealed)?;
+        log.finish()?;
+        all.push(start..end);
+    }
+    Ok(all)
+}
