@@ -55,19 +55,17 @@ fn by_name(name: &str) -> Option<(Kind, &str, Option<u32>)> {
     let (kind, _) = EXTENSIONS
         .into_iter()
         .find(|(_, own)| own.eq_ignore_ascii_case(extension))?;
-    Some(
-        match stem
-            .rsplit_once(".v")
-            .and_then(|(subject, number)| Some((subject, number.parse().ok()?)))
-        {
-            Some((subject, number)) => (kind, subject, Some(number)),
-            // Confluent's serialisers register an import under its path.
-            None if kind == Kind::Protobuf && !stem.ends_with("-key") && !stem.ends_with("-value") => {
-                (kind, name, None)
-            }
-            None => (kind, stem, None),
-        },
-    )
+    let versioned = stem
+        .rsplit_once(".v")
+        .and_then(|(subject, number)| Some((subject, Some(number.parse().ok()?))));
+    Some(match versioned.unwrap_or((stem, None)) {
+        (path, version) if path.ends_with("-key") || path.ends_with("-value") => {
+            (kind, path.rsplit('/').next()?, version)
+        }
+        // Confluent's serialisers register an import under its path.
+        (_, None) if kind == Kind::Protobuf => (kind, name, None),
+        (subject, version) => (kind, subject, version),
+    })
 }
 
 /// Names for files, each from a stem and an ending, that stay in their folder and differ even where case is ignored.
@@ -96,9 +94,16 @@ pub fn file_names(wanted: &[(&str, String)]) -> Vec<String> {
 }
 
 impl SchemaFile {
-    /// 0 if its entry has none.
-    pub fn id(&self) -> u32 {
-        self.entry.id.unwrap_or(0)
+    /// Whether kbo has written its entry, which then says all.
+    pub fn is_captured(&self) -> bool {
+        self.entry.guid.is_some()
+    }
+
+    /// The subject that it has only by its name.
+    pub fn implied_subject(&self) -> Option<&str> {
+        by_name(&self.name)
+            .filter(|_| self.entry.subject.is_none() && !self.is_captured())
+            .map(|(_, subject, _)| subject)
     }
 
     /// Whether a file in the folder of the schemas is one.
@@ -115,6 +120,14 @@ struct Placed<'f> {
     version: i32,
 }
 
+/// What a file can refer to.
+#[derive(Default)]
+struct Catalog<'p> {
+    files: BTreeMap<&'p str, &'p Placed<'p>>,
+    /// By the last part of its name, each type that a file is.
+    avro_types: BTreeMap<String, BTreeMap<String, &'p Placed<'p>>>,
+}
+
 /// The name of a file, and what is wrong with it.
 type Flaw = (String, SchemaError);
 
@@ -124,24 +137,25 @@ impl Placed<'_> {
     }
 
     /// Unless they are given, its references are the other files that have what it names.
-    fn schema(&self, all: &[Placed<'_>], avro_types: &BTreeMap<String, &Placed<'_>>) -> Result<Schema, SchemaError> {
+    fn schema(&self, others: &Catalog<'_>) -> Result<Schema, SchemaError> {
         let SchemaFile { entry, text, name } = self.file;
         let beside = |path: &str| format!("{}{path}", name.trim_end_matches(|letter| letter != '/'));
         let file = |path: String| {
             let bare = path.trim_start_matches("./");
-            let found = all
-                .iter()
-                .find(|other| other.file.name == bare || other.file.name == beside(bare))?;
-            Some((path, found))
+            let found = others.files.get(bare).or_else(|| others.files.get(&*beside(bare)))?;
+            Some((path, *found))
         };
         let found = match self.kind {
-            _ if entry.references.is_some() || entry.id.is_some() => vec![],
+            _ if entry.references.is_some() || self.file.is_captured() => vec![],
             Kind::Avro => {
-                let names = avro::foreign_names(text, &avro_types.keys().cloned().collect())?;
-                names
+                let words = BTreeSet::from_iter(text.split(['"', '.']));
+                let types = words
                     .into_iter()
-                    .map(|name| (name.clone(), avro_types[&name]))
-                    .collect()
+                    .filter_map(|word| others.avro_types.get(word))
+                    .flatten();
+                let types = BTreeMap::from_iter(types.map(|(name, file)| (name.clone(), *file)));
+                let names = avro::foreign_names(text, &types.keys().cloned().collect())?;
+                names.into_iter().map(|name| (name.clone(), types[&name])).collect()
             }
             Kind::Protobuf => protobuf::imported_names(text).into_iter().filter_map(file).collect(),
             Kind::Json => json_schema::referred_names(text).into_iter().filter_map(file).collect(),
@@ -208,10 +222,17 @@ impl Schemas {
     /// A file without an id gets one above all that are given.
     pub fn from_files(files: &[SchemaFile], registry: &RegistryEntry) -> Result<Self, Flaw> {
         let (placed, mut schemas) = (place(files)?, Self::default());
-        let avro_files = placed
-            .iter()
-            .filter(|one| one.kind == Kind::Avro && !one.subject.is_empty());
-        let avro_types = BTreeMap::from_iter(avro_files.filter_map(|one| Some((avro::own_name(&one.file.text)?, one))));
+        let mut others = Catalog::default();
+        for one in placed.iter().filter(|one| !one.subject.is_empty()) {
+            others.files.insert(&one.file.name, one);
+            if let Some(name) = (one.kind == Kind::Avro)
+                .then(|| avro::own_name(&one.file.text))
+                .flatten()
+            {
+                let short = name.rsplit('.').next().unwrap_or_default().to_owned();
+                others.avro_types.entry(short).or_default().insert(name, one);
+            }
+        }
         let mut last_id = files
             .iter()
             .map(|file| file.entry.id)
@@ -225,7 +246,7 @@ impl Schemas {
             last_id = last_id.saturating_add(entry.id.is_none().into());
             let id = i32::try_from(entry.id.unwrap_or(last_id)).ok().filter(|id| *id > 0);
             let id = id.ok_or_else(|| flaw(SchemaError::invalid("its id is not between 1 and 2,147,483,647")))?;
-            let schema = one.schema(&placed, &avro_types).map_err(flaw)?;
+            let schema = one.schema(&others).map_err(flaw)?;
             if schemas.schemas.get(&id).is_some_and(|other| other.text != schema.text) {
                 return Err(flaw(SchemaError::invalid(format!(
                     "another file has its id, {id}, and a different text"
@@ -328,6 +349,28 @@ impl Schemas {
             subjects: Some(levels).filter(|levels| !levels.is_empty()),
         };
         (files.collect(), registry)
+    }
+
+    /// What a comparison shows of each schema and each compatibility level, by name.
+    pub fn outline(&self) -> BTreeMap<String, String> {
+        let (files, registry) = self.to_files();
+        let schemas = files.into_iter().map(|SchemaFile { name, text, entry }| {
+            let sum = kbo_disk::hash::of(serde_json::json!([text, entry]).to_string().as_bytes()).to_string();
+            (name, format!("id {}, digest {sum:.8}", entry.id.unwrap_or(0)))
+        });
+        let levels = registry
+            .subjects
+            .into_iter()
+            .flatten()
+            .chain(registry.compatibility.map(|level| ("all".to_owned(), level)));
+        schemas
+            .chain(levels.map(|(subject, level)| {
+                (
+                    format!("compatibility of {subject}"),
+                    serde_json::json!(level).to_string(),
+                )
+            }))
+            .collect()
     }
 
     /// Its text for people, unless that would be beyond the limit.

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
-use boon::{Compiler, Draft, SchemaIndex, UrlLoader};
+use boon::{Compiler, Draft, SchemaIndex, UrlLoader, ValidationError};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -12,6 +15,7 @@ use crate::schemas::{Import, SchemaError};
 
 /// Where a schema without an `$id` is.
 const BASE: &str = "registry://schemas/";
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Finds documents among the references of a schema, and nowhere else.
 struct Loader(BTreeMap<String, Value>);
@@ -32,7 +36,11 @@ impl UrlLoader for Loader {
 }
 
 /// A valid schema.
-pub(crate) struct Validator(boon::Schemas, SchemaIndex);
+pub(crate) struct Validator {
+    compiled: Arc<boon::Schemas>,
+    root: SchemaIndex,
+    has_references: bool,
+}
 
 impl Validator {
     pub(crate) fn new(text: &str, imports: &[Import<'_>]) -> Result<Self, SchemaError> {
@@ -46,24 +54,40 @@ impl Validator {
         compiler.add_resource(BASE, document(text)?).map_err(invalid)?;
         let mut compiled = boon::Schemas::new();
         let root = compiler.compile(BASE, &mut compiled).map_err(invalid)?;
-        Ok(Self(compiled, root))
+        Ok(Self {
+            compiled: compiled.into(),
+            root,
+            has_references: ["$ref", "Ref\""].iter().any(|key| text.contains(key)),
+        })
     }
 
     pub(crate) fn check(&self, json: &RawValue) -> Result<(), Mistake> {
         let data: Value = serde_json::from_str(json.get()).map_err(|error| Mistake::new(error.to_string()))?;
-        self.0.validate(&data, self.1).map_err(|mut error| {
-            while !error.causes.is_empty() {
-                error = error.causes.swap_remove(0);
-            }
-            Mistake {
-                field: error
-                    .instance_location
-                    .to_string()
-                    .trim_start_matches('/')
-                    .replace('/', "."),
-                why: SchemaError::invalid(error.kind).to_string(),
-            }
-        })
+        let (compiled, root) = (Arc::clone(&self.compiled), self.root);
+        let check = move || compiled.validate(&data, root).map_err(first_mistake);
+        if !self.has_references {
+            return check();
+        }
+        // References can double the work at each level, and the library cannot be stopped. Its thread is left behind then.
+        let (sender, result) = channel();
+        let thread = std::thread::Builder::new()
+            .stack_size(16 << 20)
+            .spawn(move || sender.send(check()));
+        thread.map_err(|error| Mistake::new(error.to_string()))?;
+        result
+            .recv_timeout(PATIENCE)
+            .unwrap_or_else(|_| Err(Mistake::new("its schema takes more than 5 s to check it")))
+    }
+}
+
+fn first_mistake(mut error: ValidationError<'_, '_>) -> Mistake {
+    while !error.causes.is_empty() {
+        error = error.causes.swap_remove(0);
+    }
+    let place = error.instance_location.to_string();
+    Mistake {
+        field: place.trim_start_matches('/').replace('/', "."),
+        why: SchemaError::invalid(error.kind).to_string(),
     }
 }
 

@@ -268,7 +268,7 @@ impl Schemas {
     }
 
     /// The ids of the latest schemas for the keys and the values of a topic.
-    pub(crate) fn of_topic(&self, topic: &str) -> [Option<i32>; 2] {
+    pub fn of_topic(&self, topic: &str) -> [Option<i32>; 2] {
         Side::BOTH.map(|side| {
             let versions = self.subjects.get(&format!("{topic}-{}", side.name()))?;
             versions

@@ -186,7 +186,7 @@ pub(crate) enum Command {
     },
     /// Show the topics in a backup, their partitions, and the consumer groups
     Topics(TopicsArgs),
-    /// Print the records of a topic from a backup
+    /// Print the records of a backup, a seed or a branch
     Cat(CatArgs),
     /// Compare two backups, or a backup with the cluster: topics, settings, offsets, records, groups, ACLs and users
     Diff(DiffArgs),

@@ -119,7 +119,8 @@ fn row(branch: &BranchInfo) -> Vec<String> {
     vec![
         branch.name.clone(),
         format!("{}{network}", branch.address),
-        branch.cluster.to_string(),
+        // A seed that is no exported backup has this in the place of a name.
+        or_dash(Some(&branch.cluster).filter(|name| branch.seed.is_none() || name.as_str() != "capture")),
         branch
             .seed
             .as_deref()

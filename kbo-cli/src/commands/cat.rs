@@ -35,11 +35,12 @@ pub(super) async fn run(context: &Reading<'_>, args: &CatArgs) -> Ended {
             .iter()
             .any(|name| seen.picture.topics[name].partitions.contains_key(number))
     };
-    if let (Some(topic), Some(partition)) = (&args.topic, args.partition.filter(|number| !has_partition(number))) {
-        let text = format!(
-            "topic {topic} has no partition {partition} in backup {}",
-            context.name(&id)
-        );
+    if let Some(partition) = args.partition.filter(|number| !has_partition(number)) {
+        let lacking = args
+            .topic
+            .as_ref()
+            .map_or("no topic has a".to_owned(), |topic| format!("topic {topic} has no"));
+        let text = format!("{lacking} partition {partition} in backup {}", context.name(&id));
         return Err(Error::new(Outcome::Usage, text));
     }
     let mut chosen = chosen(args);

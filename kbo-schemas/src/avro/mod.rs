@@ -38,6 +38,8 @@ impl Avro {
     }
 
     fn new(text: &str, imports: &[Import<'_>], checks_defaults: bool) -> Result<Self, SchemaError> {
+        // The first use fixes it, and a check of defaults is one.
+        apache_avro::util::max_decode_recursion_depth(reader::MOST_DEPTH);
         let (mut fields, mut definitions) = (vec![], BTreeMap::new());
         for (number, mut part) in normalised(text, imports)?.into_iter().enumerate() {
             reduce(&mut part, checks_defaults && number == imports.len(), &mut definitions)?;

@@ -57,7 +57,6 @@ struct Work {
 
 impl<'a> AvroReader<'a> {
     pub(crate) fn new(avro: &'a Avro) -> Result<Self, SchemaError> {
-        apache_avro::util::max_decode_recursion_depth(MOST_DEPTH);
         let resolved = avro.resolved()?;
         let (shapes, root) = shapes(avro.root(), resolved.get_names());
         let reader = GenericDatumReader::builder(avro.root()).resolved_writer_schemata(resolved);

@@ -28,6 +28,7 @@ struct Datum<'w> {
     depth: usize,
     /// Unions are tried, and defaults may have defaults, so the work could grow without end.
     steps_left: usize,
+    most_bytes: usize,
     /// A default has one character for each byte.
     is_default: bool,
 }
@@ -43,6 +44,7 @@ impl<'a> AvroWriter<'a> {
     pub(crate) fn write(&self, json: &RawValue, bytes: &mut Vec<u8>) -> Result<(), Mistake> {
         let mut datum = Datum {
             names: &self.names,
+            most_bytes: bytes.len() + (1 << 20) + 64 * json.get().len(),
             bytes,
             depth: 0,
             steps_left: 100_000 + 64 * json.get().len(),
@@ -63,6 +65,8 @@ impl<'w> Datum<'w> {
     fn write(&mut self, schema: &'w Schema, json: &RawValue) -> Result<(), Mistake> {
         if self.depth == MOST_DEPTH || self.steps_left == 0 {
             return Err(Mistake::new("it is nested too deeply"));
+        } else if self.bytes.len() > self.most_bytes {
+            return Err(Mistake::new("its defaults add more than 1 MiB"));
         }
         (self.depth, self.steps_left) = (self.depth + 1, self.steps_left - 1);
         let written = self.write_defined(self.definition(schema), json);
@@ -173,42 +177,52 @@ impl<'w> Datum<'w> {
     }
 
     fn write_record(&mut self, record: &'w RecordSchema, json: &RawValue) -> Result<(), Mistake> {
-        let (mut object, mut missing) = (Object::of(json)?, None);
-        for field in &record.fields {
-            let written = match object.take(&field.name) {
+        let mut object = Object::of(json)?;
+        let fields = Vec::from_iter(record.fields.iter().map(|field| (field, object.take(&field.name))));
+        // The names come before the values, so that a union rules a type out at once. A misspelt field is both unknown and missing, and
+        // the first tells more.
+        object.finish(|| some_of(&Vec::from_iter(record.fields.iter().map(|field| field.name.clone()))))?;
+        if let Some((field, _)) = fields
+            .iter()
+            .find(|(field, value)| value.is_none() && !field.custom_attributes.contains_key(DEFAULT))
+        {
+            return Err(Mistake::new("it is missing, and has no default").within(&field.name));
+        }
+        for (field, value) in fields {
+            let written = match value {
                 Some(value) => self.write(&field.schema, value),
-                None if let Some(Ok(default)) = field.custom_attributes.get(DEFAULT).map(to_raw_value) => {
+                None => {
+                    let default = to_raw_value(&field.custom_attributes[DEFAULT])
+                        .map_err(|error| Mistake::new(error.to_string()))?;
                     let was_default = std::mem::replace(&mut self.is_default, true);
                     let written = self.write(&field.schema, &default);
                     self.is_default = was_default;
                     written
                 }
-                None => {
-                    missing.get_or_insert(&field.name);
-                    continue;
-                }
             };
             written.map_err(|mistake| mistake.within(&field.name))?;
         }
-        // A misspelt field is both unknown and missing, and the first tells more.
-        object.finish(|| some_of(&Vec::from_iter(record.fields.iter().map(|field| field.name.clone()))))?;
-        missing.map_or(Ok(()), |name| {
-            Err(Mistake::new("it is missing, and has no default").within(name))
-        })
+        Ok(())
     }
 
-    /// Takes the first type that fits. A whole number would fit a float too, so those come last.
+    /// Takes the first type that fits. A whole number would fit a float too, so those come last, and one that loses digits very last.
     fn write_union(&mut self, variants: &'w [Schema], json: &RawValue) -> Result<(), Mistake> {
-        let is_float = |schema: &Schema| matches!(schema, Schema::Float | Schema::Double);
-        let all = || {
+        let loses_digits = || {
+            json.get()
+                .parse::<f32>()
+                .is_ok_and(|short| short.to_string().parse::<f64>() != json.get().parse())
+        };
+        let mut ordered = Vec::from_iter(
             variants
                 .iter()
                 .enumerate()
-                .filter(|(_, one)| matches!(one, Schema::Null) == json::is_null(json))
-        };
-        let ordered = all()
-            .filter(|(_, one)| !is_float(one))
-            .chain(all().filter(|(_, one)| is_float(one)));
+                .filter(|(_, one)| matches!(one, Schema::Null) == json::is_null(json)),
+        );
+        ordered.sort_by_key(|(_, one)| match one {
+            Schema::Float if loses_digits() => 2,
+            Schema::Float | Schema::Double => 1,
+            _ => 0,
+        });
         let (before, mut closest) = (self.bytes.len(), None::<Mistake>);
         for (position, variant) in ordered {
             self.write_count(position);
@@ -234,9 +248,12 @@ impl<'w> Datum<'w> {
 }
 
 fn is_named(schema: &Schema, name: &str) -> bool {
-    match schema.name() {
-        Some(own) => name.rsplit('.').next() == Some(own.name()),
-        None => format!("{:?}", SchemaKind::from(schema)).eq_ignore_ascii_case(name),
+    match (schema.name(), schema) {
+        (Some(own), _) => name.rsplit('.').next() == Some(own.name()),
+        (_, Schema::Date) => name == "int",
+        (_, Schema::TimestampMillis | Schema::TimestampMicros) => name == "long",
+        (_, Schema::Decimal(_)) => name == "bytes",
+        _ => format!("{:?}", SchemaKind::from(schema)).eq_ignore_ascii_case(name),
     }
 }
 

@@ -247,7 +247,8 @@ fn time(json: &RawValue) -> Result<Option<i64>, Mistake> {
     }
     let text = json.get().trim_matches('"');
     let time = text
-        .trim_end_matches(" ms")
+        .strip_suffix(" ms")
+        .unwrap_or(json.get())
         .parse()
         .ok()
         .or_else(|| text.parse().ok().map(Timestamp::as_millisecond));

@@ -209,7 +209,14 @@ impl Messages {
         let (mut object, mut message) = (Object::of(json)?, DynamicMessage::new(descriptor.clone()));
         for field in descriptor.fields() {
             let value = object.take(field.name()).or_else(|| object.take(field.json_name()));
-            let value = match value.filter(|value| !json::is_null(value)) {
+            let takes_null = || {
+                !field.is_list()
+                    && field
+                        .kind()
+                        .as_message()
+                        .is_some_and(|kind| kind.full_name() == "google.protobuf.Value")
+            };
+            let value = match value.filter(|value| !json::is_null(value) || takes_null()) {
                 Some(_)
                     if field
                         .containing_oneof()

@@ -1,4 +1,5 @@
 mod decoding;
+mod logins;
 mod registry;
 mod sources;
 mod typing;

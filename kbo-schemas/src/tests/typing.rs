@@ -147,3 +147,39 @@ fn no_name_leaves_its_folder_or_is_like_another() {
             .all(|name| name.is_ascii() && name.len() < 255 && !name.contains('/') && !name.starts_with('.'))
     );
 }
+
+#[test]
+fn a_union_keeps_digits_and_takes_avros_own_json_and_deep_data() {
+    let of = |text: &str| schemas(&[("a-value.avsc", text)]).unwrap();
+    assert_eq!(
+        typed(&of(r#"["float","double"]"#), "0.123456789012345").unwrap().1,
+        "0.123456789012345"
+    );
+    let time = of(r#"["null",{"type":"long","logicalType":"timestamp-millis"}]"#);
+    assert_eq!(typed(&time, r#"{"long":7}"#).unwrap().1, "7");
+    let inner = avro_record("B", &[("next", r#"["null","A","B"]"#), ("b", r#""int""#)]);
+    let lists = of(&avro_record(
+        "A",
+        &[("next", &format!(r#"["null","A",{inner}],"default":null"#))],
+    ));
+    let deep = format!(
+        r#"{{"next":{}null{}}}"#,
+        r#"{"next":"#.repeat(40),
+        r#","b":1}"#.repeat(40)
+    );
+    assert_eq!(typed(&lists, &deep).unwrap().1, deep);
+}
+
+#[test]
+fn defaults_do_not_fill_the_memory() {
+    let item = avro_record(
+        "A",
+        &[("text", &format!(r#""string","default":"{}""#, "x".repeat(500_000)))],
+    );
+    let schemas = schemas(&[("a-value.avsc", &format!(r#"{{"type":"array","items":{item}}}"#))]).unwrap();
+    assert!(
+        typed(&schemas, &format!("[{}{{}}]", "{},".repeat(1000)))
+            .unwrap_err()
+            .contains("1 MiB")
+    );
+}

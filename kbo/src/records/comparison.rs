@@ -11,7 +11,6 @@ use kbo_core::run::cancel::Cancel;
 use kbo_core::run::report::Outcome;
 use kbo_core::text::{counted, human, some_of};
 use kbo_core::topics::{ClusterContents, diff, is_internal};
-use kbo_schemas::SchemaFile;
 use serde::Serialize;
 
 use super::replay::Target;
@@ -157,18 +156,9 @@ impl Contents {
         Ok(this)
     }
 
-    /// A digest of the text of each schema with its id, by the name of its file in a folder.
-    async fn schema_digests(&self) -> Result<BTreeMap<String, String>, Error> {
+    async fn schema_outline(&self) -> Result<BTreeMap<String, String>, Error> {
         let this = self.clone();
-        let files = blocking(move || this.schemas().map(|(schemas, _)| schemas.to_files().0)).await??;
-        let digest = |file: &SchemaFile| {
-            format!(
-                "id {}, digest {:.8}",
-                file.id(),
-                kbo_disk::hash::of(file.text.as_bytes()).to_string()
-            )
-        };
-        Ok(files.iter().map(|file| (file.name.clone(), digest(file))).collect())
+        Ok(blocking(move || this.schemas().map(|(schemas, _)| schemas.outline())).await??)
     }
 
     async fn compare_by(&self, second: Side<'_>, most_bytes: u64, reader: Reader<'_>) -> Result<Comparison, Error> {
@@ -224,25 +214,25 @@ impl Contents {
             second: one.second,
         });
         comparison.differences.splice(..0, of_pictures);
-        // The schemas of backups are records of a topic.
-        if let Side::Stored(second) = second
-            && [first, second].iter().any(|side| side.backup.manifest().is_capture())
-        {
-            let (one, other) = (first.schema_digests().await?, second.schema_digests().await?);
-            let names = BTreeSet::from_iter(one.keys().chain(other.keys()));
-            comparison
-                .differences
-                .extend(
-                    names
-                        .into_iter()
-                        .filter(|name| one.get(*name) != other.get(*name))
-                        .map(|name| Difference {
-                            subject: "schema",
-                            name: name.clone(),
-                            first: one.get(name).cloned(),
-                            second: other.get(name).cloned(),
-                        }),
+        if let Side::Stored(second) = second {
+            let manifests = [first, second].map(|side| side.backup.manifest());
+            // The schemas of backups are records of a topic.
+            if manifests.iter().any(|manifest| manifest.is_capture()) {
+                comparison.add_maps(
+                    "schema",
+                    &first.schema_outline().await?,
+                    &second.schema_outline().await?,
                 );
+            }
+            if let [Some(mut one), Some(mut other)] = manifests.map(|manifest| Some(manifest.source.clone()?.settings))
+            {
+                // A capture has the defaults too, or lacks what it was not told.
+                if !manifests.iter().all(|manifest| manifest.is_of_folder()) {
+                    one.retain(|key, _| other.contains_key(key));
+                    other.retain(|key, _| one.contains_key(key));
+                }
+                comparison.add_maps("broker", &one, &other);
+            }
         }
         let mut reasons: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for Omission { name, reason, .. } in &comparison.not_compared {
@@ -322,6 +312,18 @@ impl Comparison {
             ),
             (_, 0, _) => format!("{found} between {both}"),
             _ => format!("{found} between {both}; the records of {omitted} were not compared"),
+        }
+    }
+
+    fn add_maps(&mut self, subject: &'static str, one: &BTreeMap<String, String>, other: &BTreeMap<String, String>) {
+        for name in BTreeSet::from_iter(one.keys().chain(other.keys())) {
+            let (first, second) = (one.get(name).cloned(), other.get(name).cloned());
+            self.differences.extend((first != second).then(|| Difference {
+                subject,
+                name: name.clone(),
+                first,
+                second,
+            }));
         }
     }
 

@@ -52,7 +52,7 @@ impl SchemaSource {
                 let end = own_topic.and_then(|topic| topic.partitions.get(&0));
                 copied.schemas.topic_offset = end.map_or(0, |offsets| offsets.end);
                 selection.warn("the schemas are not complete", copied.warnings);
-                return Ok(Some(copied.schemas).filter(|schemas| !schemas.is_empty()));
+                return Ok(Some(copied.schemas).filter(|schemas| !schemas.is_empty() || schemas.topic_offset > 0));
             }
             Self::Branch(schemas) if !schemas.is_empty() || schemas.has_settings() => return Ok(Some(schemas.clone())),
             Self::Branch(_) => selection.warn(

@@ -163,7 +163,16 @@ impl Description {
                 let partitions = topics
                     .get(topic.as_str())
                     .ok_or_else(|| wrong("the seed has no such topic".to_owned()).hint(QUOTES))?;
-                let commits = commits(offsets, partitions).map_err(wrong)?.into_iter();
+                let commits = commits(offsets, partitions).map_err(wrong)?;
+                if commits
+                    .values()
+                    .any(|commit| commit.metadata.len().max(group.len()) > 32_767)
+                {
+                    return Err(wrong(
+                        "Kafka takes no more than 32,767 bytes for a name or for metadata".to_owned(),
+                    ));
+                }
+                let commits = commits.into_iter();
                 groups
                     .entry(group.clone())
                     .or_default()

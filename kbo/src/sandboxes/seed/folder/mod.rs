@@ -5,11 +5,13 @@
 //!
 //! | Module | Holds |
 //! |---|---|
+//! | `layout` | which file means what |
 //! | `description` | what `seed.toml` says, and where |
 //! | `packing` | from a folder to a capture |
 //! | `writing`, `staging` | from any backup to a folder; how that takes the place of an earlier one |
 
 mod description;
+mod layout;
 mod packing;
 mod staging;
 #[cfg(test)]
@@ -25,6 +27,8 @@ use description::Description;
 use kbo_core::text::one_line;
 use kbo_disk::regular;
 use kbo_schemas::{MOST_BYTES, SchemaFile, Schemas};
+pub(super) use layout::own_files;
+use layout::topic_of;
 pub(super) use staging::check;
 pub use writing::Unpacked;
 
@@ -36,48 +40,12 @@ const LINES: &str = "jsonl";
 const SCHEMAS: &str = "schemas";
 /// The bytes of a line, and of a file that is read at once.
 const LONGEST: u64 = 256 << 20;
-/// Links can lead in a circle.
-const MOST_ENTRIES: usize = 200_000;
 /// Data are nested as deeply as their decoder allows, and each level is a few calls.
 const STACK: usize = 64 << 20;
 
 /// Whether a path to write means a folder.
 pub fn is_folder_name(path: &Path) -> bool {
     path.as_os_str().as_encoded_bytes().ends_with(b"/")
-}
-
-/// The files that make a seed of a folder, by their paths in it. Hidden ones, and all others, are their owner's business.
-pub(crate) fn own_files(folder: &Path) -> Result<Vec<String>, Error> {
-    let (mut files, mut folders, mut count) = (vec![], vec![String::new()], 0);
-    while let Some(within) = folders.pop() {
-        let path = folder.join(&within);
-        let entries = path.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        for entry in entries.or_usage(|| format!("cannot read {}", path.display()))? {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            count += 1;
-            if count > MOST_ENTRIES {
-                return Err(Error::usage(format!(
-                    "{} has more than 200,000 files",
-                    folder.display()
-                )));
-            } else if name.starts_with('.') {
-            } else if entry.path().is_dir() {
-                folders.extend((name == SCHEMAS || !within.is_empty()).then(|| format!("{within}{name}/")));
-            } else if within.is_empty() {
-                files.extend((name == DESCRIPTION || topic_of(&name).is_some()).then_some(name));
-            } else if SchemaFile::is_name(&name) {
-                files.push(format!("{within}{name}"));
-            }
-        }
-    }
-    files.sort();
-    Ok(files)
-}
-
-/// The topic that a file of lines has by its name.
-fn topic_of(file: &str) -> Option<&str> {
-    let (stem, extension) = file.rsplit_once('.')?;
-    (extension.eq_ignore_ascii_case(LINES) && !file.contains('/')).then_some(stem)
 }
 
 /// A folder of which all but the lines are read.
@@ -98,6 +66,7 @@ impl Folder {
             return Err(Error::usage(format!("{} is no seed: it has neither a {DESCRIPTION} nor a file such as orders.{LINES}", path.display()))
                 .hint("put each topic's records into TOPIC.jsonl, one on each line, such as {\"key\":\"c1\",\"value\":{\"id\":1}}"));
         }
+        layout::refuse_foreign_links(path, &files)?;
         let toml = files.iter().find(|name| *name == DESCRIPTION).map(|name| text(name));
         let mut description = Description::parse(path.join(DESCRIPTION), toml.transpose()?.unwrap_or_default())?;
         let (mut schema_files, mut bytes) = (vec![], 0);
@@ -127,12 +96,13 @@ impl Folder {
         }
         let schemas = Schemas::from_files(&schema_files, &description.registry);
         let schemas = schemas.map_err(|(name, why)| mistake(&path.join(SCHEMAS).join(name), None, why))?;
-        Ok(Self {
+        let folder = Self {
             path: path.to_owned(),
             files,
             description,
             schemas,
-        })
+        };
+        folder.refuse_misnamed(&schema_files).map(|()| folder)
     }
 
     /// Passes on the lines of a file that are not empty, each with its number, until `take` returns false.

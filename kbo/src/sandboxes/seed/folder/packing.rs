@@ -1,6 +1,6 @@
 //! Packs a folder into a capture. The lines of a topic may be in any order of partitions, so their batches wait in a spool.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
@@ -10,13 +10,12 @@ use kbo_archive::store::capture::{CaptureFile, LogDir, Spool, Spooled};
 use kbo_core::manifest::CapturedSource;
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::text::counted;
-use kbo_core::topics::{is_internal, is_topic_name};
 use kbo_kafka::files::encoding::{BatchBuilder, Origin, marker};
 use kbo_kafka::files::records::Record;
 use kbo_schemas::{LineReader, Mistake};
 
 use super::description::TopicEntry;
-use super::{DESCRIPTION, Folder, LINES, locked, mistake, on_a_deep_stack, staging, topic_of};
+use super::{DESCRIPTION, Folder, locked, mistake, on_a_deep_stack, staging};
 use crate::Error;
 use crate::records::replay::partition_of;
 
@@ -41,6 +40,10 @@ struct Lane {
     /// `None` until seed.toml or a record tells it.
     start: Option<i64>,
     next: i64,
+    /// Where it ends at least.
+    end: i64,
+    /// Whether its last line has named an offset.
+    is_numbered: bool,
     /// The records before `next`, as far as they have no gap.
     batch: BatchBuilder,
     /// Batches that are not in the spool yet.
@@ -81,18 +84,17 @@ impl Folder {
 
     fn packed(&self) -> Result<OpenBackup, Error> {
         let (described, unnamed) = (&self.description, TopicEntry::default());
+        let settings = described.broker_settings()?;
+        let usual = settings.get("num.partitions").and_then(|number| number.parse().ok());
+        let topics = self.topics(&unnamed, usual.unwrap_or(1))?;
         let source = CapturedSource {
-            settings: described.broker_settings()?,
-            is_branch: !described.topics.values().any(|entry| entry.replicas == Some(1)),
+            settings,
+            // A file says for all its topics whether one replica is meant, and more are the safe side.
+            is_branch: topics.iter().any(|topic| topic.entry.replicas.is_none()),
             cluster_id: None,
             is_of_folder: true,
             is_made_up: !described.captured,
         };
-        let usual = source
-            .settings
-            .get("num.partitions")
-            .and_then(|number| number.parse().ok());
-        let topics = self.topics(&unnamed, usual.unwrap_or(1))?;
         let output = CaptureFile::unnamed(&std::env::temp_dir())?;
         let (mut spool, file) = (output.spool()?, output.reader()?);
         output.write::<Error>(Timestamp::UNIX_EPOCH, source, |dir| {
@@ -101,7 +103,7 @@ impl Folder {
                 let (replicas, settings) = (topic.entry.replicas.unwrap_or(1), described.topic_settings(topic.name)?);
                 dir.topic(topic.name, [0; 16], replicas.into(), settings);
                 let lanes = self.read(topic, &mut reader, &mut spool)?;
-                offsets.insert(topic.name, drain(topic, lanes, &spool, dir)?);
+                offsets.insert(topic.name, drain(lanes, &spool, dir)?);
                 spool.clear()?;
             }
             dir.groups(&described.groups(&offsets)?)?;
@@ -109,56 +111,6 @@ impl Folder {
             Ok(())
         })?;
         Ok(OpenBackup::of_open(file, &self.path)?)
-    }
-
-    /// Each file of lines with its topic, and the topics that have none.
-    pub(super) fn topic_files(&self) -> Result<BTreeMap<&str, Option<&str>>, Error> {
-        let (described, mut topics) = (&self.description, BTreeMap::new());
-        let mut files = BTreeSet::from_iter(
-            self.files
-                .iter()
-                .map(String::as_str)
-                .filter(|file| topic_of(file).is_some()),
-        );
-        for (name, entry) in &described.topics {
-            let missing = || {
-                described.mistake(
-                    &format!("topics.{name}.file"),
-                    format!("the folder has no such .{LINES}, or another topic has it"),
-                )
-            };
-            let file = entry.file.as_deref().map(|file| files.take(file).ok_or_else(missing));
-            topics.insert(name.as_str(), file.transpose()?);
-        }
-        for file in files {
-            if let Some(Some(other)) = topics.insert(topic_of(file).unwrap_or_default(), Some(file)) {
-                return Err(mistake(
-                    &self.path.join(file),
-                    None,
-                    format!("its topic has its records in {other}"),
-                ));
-            }
-        }
-        for (name, file) in &topics {
-            let wrong = |why| match file {
-                Some(file) if !described.topics.contains_key(*name) => mistake(&self.path.join(file), None, why),
-                _ => described.mistake(&format!("topics.{name}"), why),
-            };
-            if !is_topic_name(name) || is_internal(name) {
-                let hint = format!(
-                    "use up to 249 letters, digits, dots, underscores and hyphens; groups go into {DESCRIPTION}"
-                );
-                return Err(wrong(format!("a seed cannot have a topic {name:?}")).hint(hint));
-            }
-            let mut misnamed = ["json", "ndjson", "jsonl.txt"]
-                .into_iter()
-                .map(|ending| format!("{name}.{ending}"));
-            if let Some(other) = misnamed.find(|other| file.is_none() && self.path.join(other).is_file()) {
-                return Err(wrong(format!("kbo does not read {other}"))
-                    .hint(format!("name it {name}.{LINES}, with a record on each line")));
-            }
-        }
-        Ok(topics)
     }
 
     /// A topic has the `usual` number of partitions, unless seed.toml has another one or its lines name more.
@@ -218,6 +170,11 @@ impl Folder {
             Lane {
                 start,
                 next: start.unwrap_or(0),
+                end: topic
+                    .entry
+                    .end_offsets
+                    .get(number)
+                    .map_or(0, |end: &u64| end.cast_signed()),
                 ..Lane::default()
             }
         };
@@ -240,7 +197,13 @@ impl Folder {
                 wrong(Mistake::new(why).within("partition"))
                     .hint(format!("set `partitions` of the topic in {DESCRIPTION}"))
             })?;
-            let offset = line.offset.unwrap_or(lane.next);
+            // A line that is added to captured ones goes behind the last marker, where the groups stand.
+            let was_numbered = std::mem::replace(&mut lane.is_numbered, line.offset.is_some());
+            let offset = line.offset.unwrap_or(if was_numbered {
+                lane.next.max(lane.end)
+            } else {
+                lane.next
+            });
             if offset < lane.next {
                 let why = format!(
                     "it must be at least {}, by the earlier lines and the start of partition {partition}",
@@ -261,20 +224,10 @@ impl Folder {
 }
 
 /// Writes the partitions of a topic, and returns their offsets.
-fn drain(
-    topic: &Topic<'_>,
-    lanes: Vec<Lane>,
-    spool: &Spool,
-    dir: &mut LogDir<'_, '_>,
-) -> Result<Vec<Range<i64>>, Error> {
+fn drain(lanes: Vec<Lane>, spool: &Spool, dir: &mut LogDir<'_, '_>) -> Result<Vec<Range<i64>>, Error> {
     let mut all = vec![];
     for (number, mut lane) in (0..).zip(lanes) {
-        let end = topic
-            .entry
-            .end_offsets
-            .get(all.len())
-            .map_or(0, |end| end.cast_signed())
-            .max(lane.next);
+        let end = lane.end.max(lane.next);
         let start = lane.start.unwrap_or(end);
         lane.seal();
         if start.max(lane.next) < end {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use kbo_core::text::quoted;
 use kbo_schemas::LineReader;
 
-use super::{Folder, locked, mistake, on_a_deep_stack, own_files};
+use super::{DESCRIPTION, Folder, locked, mistake, on_a_deep_stack, own_files};
 use crate::Error;
 use crate::error::OrUsage;
 
@@ -50,7 +50,7 @@ pub(in crate::sandboxes::seed) fn check(folder: &Path, force: bool) -> Result<()
         Error::usage(text).hint("name a new folder")
     };
     if !folder.join(WHOLE).exists() {
-        on_a_deep_stack(|| Folder::open(folder)?.read_first_lines()).map_err(other)?;
+        on_a_deep_stack(|| Folder::open(folder)?.prove()).map_err(other)?;
     }
     let own = own_files(folder)?;
     let mut within = own
@@ -72,23 +72,26 @@ pub(in crate::sandboxes::seed) fn check(folder: &Path, force: bool) -> Result<()
 }
 
 impl Folder {
-    /// Other programs have files with the same ending.
-    fn read_first_lines(&self) -> Result<(), Error> {
-        let mut reader = LineReader::new(&self.schemas);
+    /// Other programs have files with the same ending. Beside a seed.toml, the first line of each is proof enough.
+    fn prove(&self) -> Result<(), Error> {
+        let (mut reader, mut has_records) = (LineReader::new(&self.schemas), false);
+        let is_described = self.files.iter().any(|file| file == DESCRIPTION);
         for (topic, file) in self.topic_files()? {
             let Some(file) = file else { continue };
             reader.begin_topic(topic);
             self.lines(file, |number, line| {
+                has_records = true;
                 reader
                     .read(line)
-                    .map(|_| false)
+                    .map(|_| !is_described)
                     .map_err(|why| mistake(&self.path.join(file), Some(number), why))
             })?;
         }
-        if self.files.iter().all(|file| file.contains('/')) {
-            return Err(Error::usage("it has only schemas"));
+        if is_described || has_records {
+            Ok(())
+        } else {
+            Err(Error::usage(format!("it has neither a {DESCRIPTION} nor a record")))
         }
-        Ok(())
     }
 }
 
@@ -126,7 +129,12 @@ impl Staging {
         let (is_new, unfinished) = (!folder.exists(), folder.join(UNFINISHED));
         make_folder_of(&unfinished).or_usage(|| format!("cannot create {}", folder.display()))?;
         let _lock = locked(folder, File::lock);
-        remove_folder(&unfinished).or_usage(|| format!("cannot remove {}", unfinished.display()))?;
+        // If kbo is killed, its real records stay there until the next time, and must not get into a commit.
+        let ignore = unfinished.join(".gitignore");
+        let made = remove_folder(&unfinished)
+            .and_then(|()| make_folder_of(&ignore))
+            .and_then(|()| fs::write(&ignore, "*\n"));
+        made.or_usage(|| format!("cannot create {}", unfinished.display()))?;
         Ok(Self {
             folder: folder.to_owned(),
             force,

@@ -384,6 +384,13 @@ fn a_mistake_is_named_by_file_line_and_field() {
             "[schemas.\"b.avsc\"]",
             "seed.toml:1: field schemas.b.avsc: there is no such file",
         ),
+        (
+            "a.jsonl",
+            "{\"key\":\"\",\"timestamp\":\"2026\"}",
+            "a.jsonl:1: field timestamp",
+        ),
+        ("Seed.toml", "", "Seed.toml: it has no effect"),
+        ("seed.toml", "[topics.A]", "a.jsonl: it has no effect"),
         ("seed.toml", "format = 2\nnew = 1", "a later kbo"),
         ("schemas/b-value.avsc", "{\"type\":\"recor\"}", "schemas/b-value.avsc: "),
     ] {
@@ -422,6 +429,8 @@ fn only_the_own_files_of_a_seed_are_replaced_and_only_by_force() {
         ("app.jsonl", "{\"level\":\"info\"}"),
         ("seed.toml", "rng = 4"),
         ("main.rs", ""),
+        ("empty.jsonl", ""),
+        ("params.jsonl", "{\"key\":\"rate\",\"value\":0.1}\n{\"epoch\":1}"),
         ("schemas/a.avsc", ORDER),
     ] {
         let folder = folder_with(&[other]);
@@ -429,14 +438,18 @@ fn only_the_own_files_of_a_seed_are_replaced_and_only_by_force() {
         assert!(error.message.contains("only a folder that is a seed"), "{error}");
         assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     }
-    let (linking, shared) = (folder_with(&[("seed.toml", "")]), folder_with(&[("a.avsc", ORDER)]));
-    std::os::unix::fs::symlink(shared.path(), linking.path().join("schemas")).unwrap();
-    assert!(
-        write(new(), linking.path(), true)
-            .unwrap_err()
-            .message
-            .contains("is a link")
-    );
+}
+
+#[test]
+fn a_link_is_followed_only_within_a_checkout_and_never_to_replace_files() {
+    let project = folder_with(&[("seed/seed.toml", ""), ("avro/a.avsc", ORDER)]);
+    let seed = project.path().join("seed");
+    std::os::unix::fs::symlink("../avro", seed.join("schemas")).unwrap();
+    assert!(Folder::pack(&seed).err().unwrap().message.contains("a link leads"));
+    fs::create_dir(project.path().join(".git")).unwrap();
+    let new = || look(Folder::pack(&seed).unwrap());
+    assert_eq!(new().schemas().unwrap().0.len(), 1);
+    assert!(write(new(), &seed, true).unwrap_err().message.contains("is a link"));
 }
 
 #[test]
@@ -458,4 +471,27 @@ fn a_replacement_that_was_stopped_is_refused_until_it_is_finished() {
     .unwrap();
     assert_eq!(seen(&look(Folder::pack(folder.path()).unwrap())).len(), 1);
     assert_eq!(own_files(folder.path()).unwrap(), ["new.jsonl", "seed.toml"]);
+}
+
+#[test]
+fn a_file_that_would_have_no_effect_is_refused_with_its_right_name() {
+    for (files, right) in [
+        ([("a.json", ""), ("schemas/a-value.avsc", ORDER)], "a.jsonl"),
+        ([("a.jsonl.txt", ""), ("seed.toml", "[topics.a]")], "a.jsonl"),
+        ([("a.jsonl", ""), ("a-value.avsc", ORDER)], "schemas/a-value.avsc"),
+        ([("a.jsonl", ""), ("schemas/a.avsc", ORDER)], "schemas/a-value.avsc"),
+    ] {
+        assert!(
+            packed(&files).err().unwrap().hint.unwrap().ends_with(right),
+            "{files:?}"
+        );
+    }
+    assert!(packed(&[("a.jsonl", "{\"value\":1}"), ("schemas/avro/a-value.avsc", ORDER)]).is_err());
+}
+
+#[test]
+fn a_line_that_is_added_to_a_capture_goes_behind_its_end() {
+    let lines = "{\"key\":\"old\",\"offset\":0}\n{\"key\":\"new\"}";
+    let contents = look(packed(&[("a.jsonl", lines), ("seed.toml", "topics.a.end_offsets = [2]")]).unwrap());
+    assert_eq!(seen(&contents)[&("a".to_owned(), 0)].1[1].0, 2);
 }
