@@ -6,7 +6,7 @@ use flate2::Compression;
 use kbo_core::topics::Codec;
 
 use super::records::Record;
-use super::segment::{CODEC, CONTROL, HEADER, TRANSACTIONAL};
+use super::segment::{CODEC, CONTROL, HEADER, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::trim::compressed_with;
 
 /// The key and the value of a record.
@@ -154,9 +154,14 @@ impl BatchBuilder {
         Ok(Self { content, ..self }.sealed(offset, -1, attributes, origin))
     }
 
-    /// The same as the first leader of a partition would store it.
-    pub fn stored(self, offset: i64) -> Vec<u8> {
-        self.sealed(offset, 0, 0, Origin::NONE)
+    /// The same as the first leader of a partition would store it. With `is_append_time`, all its records get the latest time.
+    pub fn stored(self, offset: i64, is_append_time: bool) -> Vec<u8> {
+        self.sealed(
+            offset,
+            0,
+            if is_append_time { LOG_APPEND_TIME } else { 0 },
+            Origin::NONE,
+        )
     }
 
     fn sealed(self, offset: i64, leader_epoch: i32, attributes: i16, origin: Origin) -> Vec<u8> {

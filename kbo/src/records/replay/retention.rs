@@ -22,10 +22,12 @@ impl Replayer<'_> {
         let is_chosen = self.replay.settings.get(RETENTION).is_some_and(|ms| !ms.is_empty());
         let may_hold = !self.replay.lets_expire && !is_chosen && effective.contains_key(RETENTION);
         let hold = self.oldest().filter(|_| may_hold).and_then(|oldest| {
-            let (taken, bytes) = (
-                self.backup.manifest().created,
-                self.replicas().map(|one| one.bytes).sum(),
-            );
+            let (manifest, bytes) = (self.backup.manifest(), self.replicas().map(|one| one.bytes).sum());
+            // A folder has no time of its own.
+            let taken = Timestamp::from_millisecond(oldest)
+                .ok()
+                .filter(|_| manifest.is_of_folder())
+                .unwrap_or(manifest.created);
             Hold::of_replay(self.to, own, effective, taken, Timestamp::now(), oldest, bytes)
         });
         if let Some(hold) = &hold {

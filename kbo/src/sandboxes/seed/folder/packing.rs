@@ -12,6 +12,7 @@ use kbo_core::ports::topics::PartitionName;
 use kbo_core::text::counted;
 use kbo_kafka::files::encoding::{BatchBuilder, Origin, marker};
 use kbo_kafka::files::records::Record;
+use kbo_kafka::remote::Settings;
 use kbo_schemas::{LineReader, Mistake};
 
 use super::description::TopicEntry;
@@ -32,6 +33,9 @@ struct Topic<'f> {
     entry: &'f TopicEntry,
     file: Option<&'f str>,
     partitions: usize,
+    settings: Settings,
+    /// Whether its broker gives the records their times.
+    is_append_time: bool,
 }
 
 /// A partition whose lines are being read.
@@ -44,6 +48,8 @@ struct Lane {
     end: i64,
     /// Whether its last line has named an offset.
     is_numbered: bool,
+    /// The one time of the batch, if the broker gives the times.
+    append_time: Option<i64>,
     /// The records before `next`, as far as they have no gap.
     batch: BatchBuilder,
     /// Batches that are not in the spool yet.
@@ -53,8 +59,10 @@ struct Lane {
 
 impl Lane {
     fn add(&mut self, record: &Record<'_>, offset: i64, most: usize) {
-        if offset != self.next || !self.batch.add(record, most) {
+        let time = self.append_time.map(|_| record.timestamp.unwrap_or(-1));
+        if offset != self.next || time != self.append_time || !self.batch.add(record, most) {
             self.seal();
+            self.append_time = time;
             self.batch.add(record, most);
         }
         self.start.get_or_insert(offset);
@@ -64,7 +72,8 @@ impl Lane {
     fn seal(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         if let count @ 1.. = (batch.records() as u64).cast_signed() {
-            self.sealed.extend(batch.stored(self.next - count));
+            self.sealed
+                .extend(batch.stored(self.next - count, self.append_time.is_some()));
         }
     }
 
@@ -85,8 +94,7 @@ impl Folder {
     fn packed(&self) -> Result<OpenBackup, Error> {
         let (described, unnamed) = (&self.description, TopicEntry::default());
         let settings = described.broker_settings()?;
-        let usual = settings.get("num.partitions").and_then(|number| number.parse().ok());
-        let topics = self.topics(&unnamed, usual.unwrap_or(1))?;
+        let topics = self.topics(&unnamed, &settings)?;
         let source = CapturedSource {
             settings,
             // A file says for all its topics whether one replica is meant, and more are the safe side.
@@ -100,8 +108,12 @@ impl Folder {
         output.write::<Error>(Timestamp::UNIX_EPOCH, source, |dir| {
             let (mut reader, mut offsets) = (LineReader::new(&self.schemas), BTreeMap::new());
             for topic in &topics {
-                let (replicas, settings) = (topic.entry.replicas.unwrap_or(1), described.topic_settings(topic.name)?);
-                dir.topic(topic.name, [0; 16], replicas.into(), settings);
+                dir.topic(
+                    topic.name,
+                    [0; 16],
+                    topic.entry.replicas.unwrap_or(1).into(),
+                    topic.settings.clone(),
+                );
                 let lanes = self.read(topic, &mut reader, &mut spool)?;
                 offsets.insert(topic.name, drain(lanes, &spool, dir)?);
                 spool.clear()?;
@@ -113,9 +125,13 @@ impl Folder {
         Ok(OpenBackup::of_open(file, &self.path)?)
     }
 
-    /// A topic has the `usual` number of partitions, unless seed.toml has another one or its lines name more.
-    fn topics<'f>(&'f self, unnamed: &'f TopicEntry, usual: usize) -> Result<Vec<Topic<'f>>, Error> {
+    /// A topic has as many partitions as the `broker` gives, unless seed.toml has another one or its lines name more.
+    fn topics<'f>(&'f self, unnamed: &'f TopicEntry, broker: &Settings) -> Result<Vec<Topic<'f>>, Error> {
         let (mut topics, mut all) = (vec![], 0);
+        let usual: usize = broker
+            .get("num.partitions")
+            .and_then(|number| number.parse().ok())
+            .unwrap_or(1);
         for (name, file) in self.topic_files()? {
             let entry = self.description.topics.get(name).unwrap_or(unnamed);
             let wrong = |key, why: &str| Err(self.description.mistake(&format!("topics.{name}.{key}"), why));
@@ -150,7 +166,13 @@ impl Folder {
                     "it has more offsets than the topic has partitions, or one that is too large",
                 );
             }
+            let settings = self.description.topic_settings(name)?;
+            let times = settings
+                .get("message.timestamp.type")
+                .or(broker.get("log.message.timestamp.type"));
             topics.push(Topic {
+                is_append_time: times.is_some_and(|kind| kind == "LogAppendTime"),
+                settings,
                 name,
                 entry,
                 file,
@@ -175,6 +197,7 @@ impl Folder {
                     .end_offsets
                     .get(number)
                     .map_or(0, |end: &u64| end.cast_signed()),
+                append_time: topic.is_append_time.then_some(0),
                 ..Lane::default()
             }
         };

@@ -218,7 +218,8 @@ proptest! {
         let file = output.reader().unwrap();
         output.write::<Error>(Timestamp::now(), CapturedSource::default(), |dir| {
             for (name, partitions) in &topics {
-                dir.topic(name, [0; 16], 3, [("cleanup.policy".to_owned(), "compact".to_owned())].into());
+                let times = if *name == "a" { "LogAppendTime" } else { "CreateTime" };
+                dir.topic(name, [0; 16], 3, [("message.timestamp.type".to_owned(), times.to_owned())].into());
                 for (partition, (start, batches)) in (0..).zip(partitions) {
                     let (bytes, end, committed) = log_of(*start, batches);
                     let mut log = dir.partition(partition, *start..end)?;

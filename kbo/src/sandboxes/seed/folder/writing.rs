@@ -181,6 +181,12 @@ impl Contents {
         }
         let mut broker = manifest.source.clone().unwrap_or_default().settings;
         portable::of_broker(&mut broker);
+        if !manifest.is_capture() {
+            let saving = format!("`kbo branch {} --save FOLDER/ -- true` keeps them", self.argument);
+            unpacked.warnings.push(format!(
+                "the folder lacks the settings of the brokers, so its branches have Kafka's defaults; {saving}"
+            ));
+        }
         text += &settings_table("broker", &broker);
         for (name, topic) in &self.picture.topics {
             let (key, mut settings) = (Key::new(name), topic.config.clone());
@@ -229,11 +235,16 @@ fn edges(topic: &Topic) -> (Vec<i64>, Vec<i64>) {
 }
 
 fn settings_table(name: &str, settings: &Settings) -> String {
-    let lines = String::from_iter(
-        settings
-            .iter()
-            .map(|(key, value)| format!("{} = {}\n", Key::new(key), Value::from(value))),
-    );
+    let line = |(key, value): (&String, &String)| {
+        let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
+        let value = if is_bare {
+            value.clone()
+        } else {
+            Value::from(value).to_string()
+        };
+        format!("{} = {value}\n", Key::new(key))
+    };
+    let lines = String::from_iter(settings.iter().map(line));
     if lines.is_empty() {
         lines
     } else {
