@@ -236,7 +236,8 @@ fn edges(topic: &Topic) -> (Vec<i64>, Vec<i64>) {
 
 fn settings_table(name: &str, settings: &Settings) -> String {
     let line = |(key, value): (&String, &String)| {
-        let is_bare = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
+        let is_bare =
+            value.parse().is_ok_and(|number: i64| number.to_string() == *value) || value.parse::<bool>().is_ok();
         let value = if is_bare {
             value.clone()
         } else {
