@@ -31,6 +31,7 @@ mod report;
 mod repository;
 mod retention;
 mod schedule;
+mod schemas;
 mod scripts;
 mod second;
 mod seeds;
