@@ -111,11 +111,11 @@ enum Only {
         #[arg(long, default_value_t = 40)]
         tests: u32,
     },
-    /// Measure a branch with 500 schemas beside one without, and `kbo cat --decode` beside confluent-kafka
+    /// Measure a branch with 500 schemas beside one without, `kbo cat --decode` beside confluent-kafka, and packing a folder beside kcat
     Schemas {
         #[command(flatten)]
         rounds: Rounds,
-        /// Size of the Avro records to decode
+        /// Size of the Avro records to decode, and of the folders to pack
         #[arg(long, default_value_t = 1000)]
         megabytes: u32,
     },

@@ -1,4 +1,4 @@
-//! What its registry adds to a branch, and `kbo cat --decode` beside Confluent's deserialiser for Python.
+//! What its registry adds to a branch, `kbo cat --decode` beside Confluent's deserialiser for Python, and the packing of a folder beside kcat.
 
 use std::fs;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ struct Bench {
 }
 
 pub(super) fn measure(table: &mut Table, megabytes: u32, pairs: usize) -> Result<()> {
-    let bench = Bench {
+    let mut bench = Bench {
         node: Single::new(&Single::prepare()?)?,
         kbo: std::path::absolute(crate::test::kbo_for_benchmarks()?)?,
         python: lab::python_for_the_wheel(&["fastavro"])?,
@@ -40,6 +40,9 @@ pub(super) fn measure(table: &mut Table, megabytes: u32, pairs: usize) -> Result
     let measured = bench.branches(table, pairs);
     measured
         .and_then(|()| bench.decoding(table, megabytes, pairs))
+        .and_then(|()| bench.packing(table, "Avro", megabytes, pairs))
+        .and_then(|()| bench.save("large.tar", 0, megabytes))
+        .and_then(|()| bench.packing(table, "JSON", megabytes, pairs))
         .and(bench.clear())
 }
 
@@ -55,7 +58,7 @@ impl Bench {
     }
 
     fn save(&self, seed: &str, schemas: u32, megabytes: u32) -> Result<()> {
-        let mut save = self.kbo(&format!("branch --empty --save={seed} --"))?;
+        let mut save = self.kbo(&format!("branch --empty --force --save={seed} --"))?;
         save.args([&self.python, &self.script]);
         output(save.args(["write", &schemas.to_string(), &megabytes.to_string()]))?;
         self.clear()
@@ -131,6 +134,49 @@ impl Bench {
         table.add(Figure::in_turns(what.clone(), PEER, &times).judged(factor, Wanted::AtLeast(5.0)));
         let peak = Figure::new(format!("peak memory of {what}"), peaks[0], "MiB").beside(PEER, peaks[1]);
         table.add(peak.judged(peaks[0], Wanted::AtMost(128.0)));
+        Ok(())
+    }
+
+    /// Makes a folder of this size from large.tar. kcat gets the values of its records ready to send.
+    fn packing(&mut self, table: &mut Table, format: &str, megabytes: u32, pairs: usize) -> Result<()> {
+        /// Avro has line breaks.
+        const KCAT: &str = "kcat -q -t orders -D '<end of record>' -b";
+        let (folder, kbo) = (self.node.dir()?, self.kbo.clone());
+        let sh = |script: &str| {
+            let mut shell = Command::new("sh");
+            output(shell.args(["-ec", script]).env("KBO", &kbo).current_dir(&folder))
+        };
+        let lines = sh(&format!(
+            "$KBO export large.tar large/ >&2; rm large/seed.toml
+            truncate -s '<{megabytes}MB' large/orders.jsonl
+            truncate -s -$(tail -n 1 large/orders.jsonl | wc -c) large/orders.jsonl
+            {KCAT} $($KBO branch large/) -Ce >values; wc -l <large/orders.jsonl"
+        ))?;
+        self.clear()?;
+        let (mut times, mut peak, address) = (vec![], 0.0_f64, format!("localhost:{}", self.node.port));
+        for _ in 0..pairs {
+            sh("sync")?;
+            let ours = printing(&mut self.kbo("export large/ packed.tar")?)?;
+            self.node.create()?;
+            self.node
+                .client(&["create", "--topic", "orders", "--partitions", "1"])?;
+            sh("rm packed.tar; sync")?;
+            let begun = Instant::now();
+            sh(&format!("{KCAT} {address} -P -l values"))?;
+            times.push([ours.0, begun.elapsed().as_secs_f64()]);
+            peak = peak.max(ours.1);
+            let end = sh(&format!("kcat -b {address} -Q -t orders:0:-1"))?;
+            self.node.wipe()?;
+            ensure!(
+                end.split_whitespace().last() == Some(lines.trim()),
+                "kcat has loaded {lines} records up to {end}"
+            );
+        }
+        sh("rm -r large values")?;
+        let what = format!("packing a folder of {} GB, {format}", f64::from(megabytes) / 1000.0);
+        let factor = median(times.iter().map(|[ours, theirs]| theirs / ours).collect());
+        table.add(Figure::in_turns(what.clone(), "`kcat -P`", &times).judged(factor, Wanted::AtLeast(1.0)));
+        table.add(Figure::new(format!("peak memory of {what}"), peak, "MiB").judged(peak, Wanted::AtMost(128.0)));
         Ok(())
     }
 }
