@@ -1,6 +1,7 @@
 #!/bin/bash
 # Tests a package for test suites as its user has it. It runs in a folder with that package, seed.tar and the files of docs/testing.md.
 #   languages.sh python|java|node layer|killed|manual
+#   languages.sh java failing
 # TOOLCHAINS is the folder with their programs.
 set -euo pipefail
 lab=${0%/*}
@@ -41,6 +42,16 @@ java:killed)
   java -cp "$(printf '%s:' ./*.jar ~root/.m2/repository/org/junit/*/*/6.1.3/*.jar)" Killed.java ;;
 node:killed)
   node -e 'require("kbo").branch("seed.tar").then((kafka) => { console.log(kafka.stateDir); process.kill(process.pid, 9); })' ;;
+
+# Prints Surefire's report. kbo lists the branch that stays only in the folder of the test.
+java:failing)
+  mkdir failing
+  cp seed.tar "$lab"/junit/{pom.xml,FailingTest.java} failing
+  cd failing
+  if KBO_KEEP_FAILED=1 maven test >&2; then exit 1; fi
+  cat target/surefire-reports/FailingTest.txt
+  kbo branches
+  kbo branches remove --all ;;
 
 python:manual)
   pip install --quiet pytest-xdist==3.9.0 confluent-kafka==2.16.2

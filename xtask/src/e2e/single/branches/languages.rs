@@ -72,8 +72,20 @@ pub(super) fn layers(scene: &mut Scene) -> Result<()> {
     installed(scene).map(drop)
 }
 
+/// The tests of the jar can only stand in for JUnit when a test fails.
+fn explains_a_failure(project: &Project<'_>) -> Result<()> {
+    let printed = step(project, "java", "failing")?.expect(0)?.stdout;
+    let expected = [r#""value":"erin""#, "FailingTest.fails\n", "removed 1 branch "];
+    ensure!(
+        expected.iter().all(|text| printed.contains(text)) && !printed.contains("dave"),
+        "the report and the branches are:\n{printed}"
+    );
+    Ok(())
+}
+
 pub(super) fn of_the_manual(scene: &mut Scene) -> Result<()> {
     let folder = installed(scene)?;
+    explains_a_failure(&folder)?;
     for (language, verdict) in [
         ("python", "20 passed"),
         ("java", "Tests run: 20, Failures: 0"),
