@@ -21,5 +21,7 @@ async fn a_new_customer_is_the_fourth(name: &str) -> Result {
     let script = format!("echo {name} | {kcat} -P && {kcat} -C -e");
     let read = Command::new("sh").args(["-c", &script]).output().await?;
     assert_eq!(String::from_utf8(read.stdout)?, format!("alice\nbob\ncarol\n{name}\n"));
+    let written = branch.written().await?;
+    assert_eq!(Vec::from_iter(written.iter().map(|record| &record.value)), [name]);
     Ok(())
 }

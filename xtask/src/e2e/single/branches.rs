@@ -62,7 +62,7 @@ pub(super) const CASES: &[Case] = &[
     Case::new("branches_of_files_work_over_tcp_for_each_folder", stacks::over_tcp).long(),
 ];
 
-const SOON: Duration = Duration::from_secs(60);
+pub(super) const SOON: Duration = Duration::from_secs(60);
 /// Prints `orders` as [`Project::records`] does.
 const READ: &str = r"timeout 60 kcat -b $KAFKA_BOOTSTRAP_SERVERS -Cqe -t orders -f '%o %T %k %s %h\n'";
 

@@ -1,6 +1,7 @@
 //! A capture has what a client reads of its source, and its file needs no configuration.
 
 mod contents;
+mod folders;
 mod likeness;
 mod logins;
 mod oidc;
@@ -30,6 +31,8 @@ use crate::lab::{Machine, Served};
 pub(super) const CASES: &[Case] = &[
     Case::new("captures_serve_their_source_without_a_configuration", everyday).step_of(RESTORES),
     Case::new("seeds_give_each_branch_a_registry_of_its_own", schemas::everyday).step_of(RESTORES),
+    Case::new("seeds_of_text_serve_what_was_typed", folders::everyday).step_of(RESTORES),
+    Case::new("folders_serve_what_their_captures_do", folders::like_captures).long(),
     Case::new("captures_take_the_schemas_of_real_clients", schemas::of_real_clients).long(),
     Case::new("captures_of_three_secured_brokers_follow_the_leader", sources::secured).long(),
     Case::new("captures_of_kafka_3_9_with_zookeeper", sources::with_zookeeper).long(),

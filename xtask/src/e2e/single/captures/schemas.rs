@@ -158,6 +158,38 @@ fn in_branches(kbo: &Kbo, seed: &str, count: u32, script: &str) -> Result<()> {
     all.into_iter().try_for_each(|one| one.end()?.expect(0).map(drop))
 }
 
+/// Python, Node and `kbo cat --decode` find the records of shop.json so many times.
+fn is_read_alike(kbo: &Kbo, seed: &str, rounds: u32) -> Result<()> {
+    all_of([
+        in_branches(kbo, seed, 1, &format!("python shop.py decode {seed} {rounds}")),
+        in_branches(kbo, seed, 1, &format!("python shop.py check $0 {rounds}")),
+        in_branches(kbo, seed, 1, &format!("node shop.mjs check $0 {rounds}")),
+    ])
+}
+
+/// Producers get the same ids from the registry of a folder, which has each schema as text, as from that of its capture.
+fn is_written_alike(kbo: &Kbo) -> Result<()> {
+    let script = r#"python shop.py write prefix; node shop.mjs write prefix
+        kbo cat $KAFKA_BOOTSTRAP_SERVERS --new --decode >new; grep -oE '"(topic|[a-z]+_schema_id)":[^,}]+' new"#;
+    let ids = |seed| start(kbo, &[IDLE, seed, "--", "sh", "-ec", script]).map(|text| text.replace('\n', " "));
+    let (of_file, of_folder) = (ids("seed.tar")?, ids("seed/")?);
+    ensure!(
+        of_file == of_folder,
+        "the file gives {of_file}, and the folder {of_folder}"
+    );
+    Ok(())
+}
+
+/// Makes a folder of the file with this name, in which all records are decoded.
+fn export(kbo: &Kbo, name: &str) -> Result<()> {
+    let (file, folder) = (format!("{name}.tar"), format!("{name}/"));
+    let written = kbo.json(&["export", &file, &folder])?;
+    ensure!(written["data"]["undecoded"] == 0, "the export is {written}");
+    kbo.expect(0, &["diff", &file, &folder])?
+        .says("hold the same")
+        .map(drop)
+}
+
 pub(super) fn of_real_clients(scene: &mut Scene) -> Result<()> {
     let mut shop = Shop::install(scene)?;
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
@@ -184,9 +216,12 @@ pub(super) fn of_real_clients(scene: &mut Scene) -> Result<()> {
         in_branches(kbo, "seed.tar", 20, "node shop.mjs check $0"),
         in_branches(kbo, "seed.tar", 20, "in-go $0"),
         in_branches(kbo, "seed.tar", 20, java),
+        export(kbo, "seed"),
+        is_read_alike(kbo, "seed/", 1),
+        is_written_alike(kbo),
         start(kbo, &[IDLE, "--empty", "--save=made.tar", "--", "sh", "-ec", write]).map(drop),
-        in_branches(kbo, "made.tar", 1, "python shop.py decode made.tar 2"),
-        in_branches(kbo, "made.tar", 1, "python shop.py check $0 2"),
-        in_branches(kbo, "made.tar", 1, "node shop.mjs check $0 2"),
+        is_read_alike(kbo, "made.tar", 2),
+        export(kbo, "made"),
+        is_read_alike(kbo, "made/", 2),
     ])
 }
