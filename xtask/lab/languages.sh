@@ -54,7 +54,8 @@ java:failing)
   kbo branches remove --all ;;
 
 python:manual)
-  pip install --quiet pytest-xdist==3.9.0 confluent-kafka==2.16.2
+  pip install --quiet pytest-xdist==3.9.0 'confluent-kafka[avro]==2.17.0'
+  pytest test_orders.py
   pytest -n 20 test_customers.py ;;
 java:manual)
   mkdir spring

@@ -148,9 +148,11 @@ def branch(
             started = _started(json.loads(line), os.path.abspath(cwd or "."))
             try:
                 yield started
-            except Exception as error:
-                error.add_note(started.explain())
-                test = os.environ.get("PYTEST_CURRENT_TEST", sys.argv[0]).removesuffix(" (call)")
+            except BaseException as error:
+                test = next(iter(started._failed_tests), None)
+                if _is_failure(error):
+                    error.add_note(started.explain())
+                    test = os.environ.get("PYTEST_CURRENT_TEST", sys.argv[0]).removesuffix(" (call)")
                 with suppress(KboError):
                     _end(process, messages, test)
                 raise
@@ -158,6 +160,12 @@ def branch(
         else:
             _end(process, messages, None)
             raise KboError("kbo has started no branch", 0)
+
+
+def _is_failure(error: BaseException) -> bool:
+    """What `pytest.fail` raises is no `Exception`, and what unittest raises to skip a test is one."""
+    name = type(error).__name__
+    return name == "Failed" or (isinstance(error, Exception) and name != "SkipTest")
 
 
 def _started(told: dict[str, Any], folder: str) -> Branch:

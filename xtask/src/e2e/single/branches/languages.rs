@@ -15,10 +15,13 @@ use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Image};
 use crate::manual;
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 10] = [
     "install-python.sh",
     "install-java.sh",
     "install-node.sh",
+    "seed/schemas/orders-value.avsc",
+    "seed/orders.jsonl",
+    "test_orders.py",
     "test_customers.py",
     "CustomersTest.java",
     "ShopTest.java",
@@ -42,6 +45,7 @@ fn installed(scene: &Scene) -> Result<Project<'_>> {
     scene.node.docker(&["tag", &scene.node.image, "apache/kafka:4.4.0"])?;
     let fill = r"printf '%s\n' alice bob carol | timeout 60 kcat -b $KAFKA_BOOTSTRAP_SERVERS -P -t customers";
     start(&project.kbo, &["--empty", "--save=seed.tar", "--", "sh", "-c", fill])?;
+    fs::create_dir_all(project.folder.join("seed/schemas"))?;
     for name in FILES {
         fs::write(project.folder.join(name), manual::file(PAGE, name)?)?;
     }
