@@ -30,18 +30,17 @@ pub fn schemas(data: &[u8]) {
         LineWriter::new(Some(Decoder::new(&schemas))).write(&mut line, 0, &record);
         assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&line).is_ok());
         line.clear();
-        let (mut writer, mut reader) = (
-            LineWriter::new(Some(Decoder::exact(&schemas))),
-            LineReader::new(&schemas),
-        );
+        let mut writer = LineWriter::new(Some(Decoder::exact(&schemas)));
         writer.begin_topic("a", false);
-        reader.begin_topic("a");
         writer.write(&mut line, 0, &record);
-        let again = reader
-            .read(&String::from_utf8_lossy(&line))
-            .map(|line| line.record.value);
-        assert_eq!(again, Ok(Some(value)));
-        let _ = reader.read(&String::from_utf8_lossy(value.get(5..).unwrap_or_default()));
+        let again = LineReader::read(&schemas, "a", &line);
+        assert!(
+            again
+                .iter()
+                .map(|(_, line)| line.map(|line| line.record.value))
+                .eq([Ok(Some(value))])
+        );
+        LineReader::read(&schemas, "a", value.get(5..).unwrap_or_default());
     }
 }
 

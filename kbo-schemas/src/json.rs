@@ -149,6 +149,38 @@ pub(crate) fn put<T: Serialize + ?Sized>(json: &mut Vec<u8>, value: &T) {
     let _ = serde_json::to_writer(json, value);
 }
 
+/// The same for a text. Many are JSON themselves, with a quotation mark every few bytes, and the library would stop at each.
+pub(crate) fn put_text(json: &mut Vec<u8>, text: &str) {
+    // Without an early end, the compiler looks at many bytes at once.
+    if text
+        .bytes()
+        .fold(false, |is_odd, byte| is_odd | (byte < b' ') | (byte == b'\\'))
+    {
+        return put(json, text);
+    }
+    json.push(b'"');
+    put_with_quotes_marked(json, text.as_bytes(), b'\\');
+    json.push(b'"');
+}
+
+/// Appends bytes, with a mark before each quotation mark.
+pub(crate) fn put_with_quotes_marked(line: &mut Vec<u8>, bytes: &[u8], mark: u8) {
+    for piece in bytes.chunks(128) {
+        if !piece.contains(&b'"') {
+            line.extend_from_slice(piece);
+            continue;
+        }
+        // It is full of marks, so one is there wherever a byte is left out. No branch depends on the bytes.
+        let (mut marked, mut length) = ([mark; 256], 0);
+        for &byte in piece {
+            length += usize::from(byte == b'"');
+            marked[length % 256] = byte;
+            length += 1;
+        }
+        line.extend_from_slice(&marked[..length]);
+    }
+}
+
 pub(crate) fn put_base64(json: &mut Vec<u8>, bytes: &[u8]) {
     let _ = write!(json, "\"{}\"", STANDARD.encode(bytes));
 }

@@ -36,7 +36,7 @@ pub use decoder::{Decoder, Rendered};
 pub use files::{RegistryEntry, SchemaEntry, SchemaFile, file_names};
 pub use frame::{Frame, SchemaName, Side};
 pub use json::Mistake;
-pub use line::{Line, LineReader, LineWriter};
+pub use line::{Cells, CsvWriter, Line, LineReader, LineWriter, Lines};
 pub use registry::SchemaRegistry;
 pub use schemas::{MOST_BYTES, SchemaError, Schemas};
 pub use source::{Copied, RegistryClient, Usage};

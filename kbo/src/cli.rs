@@ -56,7 +56,7 @@ pub mod kubernetes {
 }
 
 pub mod schemas {
-    pub use kbo_schemas::{Decoder, LineWriter, Rendered, Side};
+    pub use kbo_schemas::{Cells, CsvWriter, Decoder, LineWriter, Rendered, Side};
 }
 
 pub mod seed {

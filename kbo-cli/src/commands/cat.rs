@@ -1,15 +1,12 @@
 //! `kbo cat`
 
-mod csv;
-
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use csv::Cells;
 use jiff::Timestamp;
 use kbo::backups::Contents;
 use kbo::cli::backups::{Chosen, ReadError, Record, replica_warnings};
-use kbo::cli::schemas::{Decoder, LineWriter, Rendered, Side};
+use kbo::cli::schemas::{Cells, CsvWriter, Decoder, LineWriter, Rendered, Side};
 use kbo::cli::text::counted;
 use kbo::cli::types::is_internal;
 use kbo::types::Topic;
@@ -164,7 +161,7 @@ fn unseen(topic: &Topic, args: &CatArgs) -> Option<String> {
 /// Prints records, or collects them for `--json`.
 struct Printer {
     format: Format,
-    cells: Cells,
+    csv: CsvWriter,
     /// That of the records which are passing, if each is to name it.
     topic: Option<String>,
     is_collecting: bool,
@@ -183,7 +180,7 @@ impl Printer {
     fn new(is_collecting: bool, args: &CatArgs) -> Self {
         Self {
             format: args.format,
-            cells: if args.raw_cells { Cells::Raw } else { Cells::Guarded },
+            csv: CsvWriter::new(if args.raw_cells { Cells::Raw } else { Cells::Guarded }),
             topic: args.topic.is_none().then(String::new),
             is_collecting,
             out: output::Bulk::new(),
@@ -221,6 +218,7 @@ impl Printer {
 
     fn print(&mut self, lines: &mut LineWriter<'_>, partition: i32, record: &Record<'_>) -> io::Result<()> {
         match self.format {
+            Format::Raw if lines.decoder.is_none() => self.out.write_all(record.value.unwrap_or_default())?,
             Format::Raw => {
                 let rendered = lines.render(record, Side::Value, &mut self.line);
                 lines.undecoded += u64::from(matches!(rendered, Rendered::Bytes(_)));
@@ -235,14 +233,12 @@ impl Printer {
             }
             Format::Csv => {
                 if self.count == 0 {
-                    self.out.write_all(self.topic.as_ref().map_or(b"", |_| b"topic,"))?;
-                    self.out.write_all(csv::head(lines).as_bytes())?;
+                    self.out
+                        .write_all(CsvWriter::head(lines, self.topic.is_some()).as_bytes())?;
                     self.out.end_line()?;
                 }
-                if let Some(topic) = &self.topic {
-                    csv::write_topic(&mut self.out, topic, self.cells)?;
-                }
-                csv::write(&mut self.out, lines, partition, record, self.cells)?;
+                self.csv
+                    .write(&mut self.out, lines, (self.topic.as_deref(), partition), record)?;
             }
         }
         self.out.end_line()

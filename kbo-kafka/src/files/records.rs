@@ -126,23 +126,36 @@ fn of_batch(header: &Header, content: &[u8], each: &mut Each<'_>) -> Result<(), 
     let mut input = codec::open(codec_of(header.attributes)?, content)?;
     let mut bytes = vec![];
     for _ in 0..header.count {
-        let length = length(&mut input)?;
-        bytes.clear();
-        // A vector that grows by itself would take up to twice as much.
-        let reserved = bytes.try_reserve_exact(length as usize);
-        reserved.map_err(|_| {
-            Failure::Taking(Error::state(format!(
-                "there is no memory for a record of {length} bytes"
-            )))
-        })?;
-        if (&mut input).take(length).read_to_end(&mut bytes)? as u64 != length {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-        }
-        let mut entry = parse(header, &bytes)?;
+        let (length, mut used) = (length(&mut input)? as usize, 0);
+        // Most records lie in the buffer as a whole, and need no copy.
+        let record = if input.fill_buf()?.len() >= length {
+            used = length;
+            &input.fill_buf()?[..length]
+        } else {
+            gather(&mut input, length, &mut bytes)?;
+            &bytes
+        };
+        let mut entry = parse(header, record)?;
         if header.attributes & LOG_APPEND_TIME != 0 {
             entry.record.timestamp = time(header.max_timestamp);
         }
         each(&entry).map_err(Failure::Taking)?;
+        input.consume(used);
+    }
+    Ok(())
+}
+
+fn gather(input: &mut dyn BufRead, length: usize, bytes: &mut Vec<u8>) -> Result<(), Failure> {
+    bytes.clear();
+    // A vector that grows by itself would take up to twice as much.
+    let reserved = bytes.try_reserve_exact(length);
+    reserved.map_err(|_| {
+        Failure::Taking(Error::state(format!(
+            "there is no memory for a record of {length} bytes"
+        )))
+    })?;
+    if input.take(length as u64).read_to_end(bytes)? != length {
+        return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
     }
     Ok(())
 }

@@ -14,15 +14,62 @@ use crate::schemas::Schemas;
 const FIELDS: &str =
     "key, value, headers, partition, offset and timestamp; for key and value also _base64, _schema_id and _message";
 
-/// Reads the lines of one topic after the other.
+/// Reads the lines of a topic.
 pub struct LineReader<'a> {
     schemas: &'a Schemas,
     encoder: Encoder<'a>,
-    topic: String,
+    topic: &'a str,
     /// The ids of its schemas for keys and for values.
     usual: [Option<i32>; 2],
-    /// All that the last record consists of.
+    /// All that the records consist of.
     bytes: Vec<u8>,
+}
+
+/// The records of some lines, up to the first mistake.
+pub struct Lines {
+    bytes: Vec<u8>,
+    /// Each with the number of the lines before it.
+    entries: Vec<(u64, Result<Entry, Mistake>)>,
+    /// With the empty ones.
+    pub count: u64,
+}
+
+struct Entry {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    timestamp: Option<i64>,
+    pair: [Place; 2],
+    headers: Vec<[Place; 2]>,
+}
+
+impl Lines {
+    pub fn iter(&self) -> impl Iterator<Item = (u64, Result<Line<'_>, &Mistake>)> {
+        let line = |entry: &Entry| Line {
+            partition: entry.partition,
+            offset: entry.offset,
+            record: Record {
+                timestamp: entry.timestamp,
+                ..record(&self.bytes, &entry.pair, &entry.headers)
+            },
+        };
+        self.entries
+            .iter()
+            .map(move |(before, entry)| (*before, entry.as_ref().map(line)))
+    }
+}
+
+fn record<'l>(bytes: &'l [u8], [key, value]: &[Place; 2], headers: &[[Place; 2]]) -> Record<'l> {
+    let at = |place: &Place| place.clone().map(|range| &bytes[range]);
+    Record {
+        offset: 0,
+        timestamp: None,
+        key: at(key),
+        value: at(value),
+        headers: headers
+            .iter()
+            .map(|[name, value]| (at(name).unwrap_or_default(), at(value)))
+            .collect(),
+    }
 }
 
 pub struct Line<'l> {
@@ -48,28 +95,45 @@ impl<'a> LineReader<'a> {
     /// The time of a record that has none in its line: 2026-01-01T00:00:00Z.
     pub const USUAL_TIME: i64 = 1_767_225_600_000;
 
-    pub fn new(schemas: &'a Schemas) -> Self {
-        Self {
-            schemas,
-            encoder: Encoder::new(schemas),
-            topic: String::new(),
-            usual: [None; 2],
-            bytes: vec![],
+    /// `text` ends with a whole line.
+    pub fn read(schemas: &'a Schemas, topic: &'a str, text: &[u8]) -> Lines {
+        const NO_TEXT: &str =
+            "it is not in UTF-8; save the file as that, and put bytes that are no text into value_base64";
+        let (encoder, usual, bytes) = (
+            Encoder::new(schemas),
+            schemas.of_topic(topic),
+            Vec::with_capacity(text.len()),
+        );
+        let (mut reader, mut entries, mut count) = (
+            Self {
+                schemas,
+                encoder,
+                topic,
+                usual,
+                bytes,
+            },
+            vec![],
+            0,
+        );
+        let mut rest = text;
+        while !rest.is_empty() && !matches!(entries.last(), Some((_, Err(_)))) {
+            let (line, behind) = rest.split_at(memchr::memchr(b'\n', rest).map_or(rest.len(), |end| end + 1));
+            // Files that were joined have a byte order mark in their middle.
+            match str::from_utf8(line).map(|line| line.trim_start_matches('\u{feff}').trim_ascii_end()) {
+                Ok("") => {}
+                Ok(line) => entries.push((count, reader.entry(line))),
+                Err(_) => entries.push((count, Err(Mistake::new(NO_TEXT)))),
+            }
+            (rest, count) = (behind, count + 1);
+        }
+        Lines {
+            bytes: reader.bytes,
+            entries,
+            count,
         }
     }
 
-    pub fn begin_topic(&mut self, topic: &str) {
-        (self.topic, self.usual) = (topic.to_owned(), self.schemas.of_topic(topic));
-    }
-
-    /// The partition that a line names, if it is valid so far.
-    pub fn partition_in(line: &str) -> Option<i32> {
-        let mut object: Object<'_> =
-            serde_json::from_str(Some(line).filter(|line| line.contains("\"partition\""))?).ok()?;
-        object.take("partition")?.get().parse().ok()
-    }
-
-    pub fn read(&mut self, line: &str) -> Result<Line<'_>, Mistake> {
+    fn entry(&mut self, line: &str) -> Result<Entry, Mistake> {
         let mut object: Object<'_> = serde_json::from_str(line).map_err(|error| {
             let why = error.to_string().replace(" at line 1 column", " at column");
             Mistake::new(format!(
@@ -80,7 +144,7 @@ impl<'a> LineReader<'a> {
         let partition = field("partition").map(|json| count(json).map_err(|mistake| mistake.within("partition")));
         let offset = field("offset").map(|json| count(json).map_err(|mistake| mistake.within("offset")));
         let (partition, offset, headers) = (partition.transpose()?, offset.transpose()?, field("headers"));
-        if let Some(topic) = field("topic").filter(|topic| json::text(topic).ok().as_deref() != Some(&self.topic)) {
+        if let Some(topic) = field("topic").filter(|topic| json::text(topic).ok().as_deref() != Some(self.topic)) {
             return Err(Mistake::expected(&format!("{}, the topic of its file", self.topic), topic).within("topic"));
         }
         let timestamp = object.take("timestamp").map_or(Ok(Some(Self::USUAL_TIME)), time);
@@ -90,34 +154,17 @@ impl<'a> LineReader<'a> {
         if payloads.iter().all(|payload| payload.json.or(payload.base64).is_none()) {
             return Err(Mistake::new("it has neither a key nor a value"));
         }
-        self.bytes.clear();
         let headers = headers.map_or(Ok(vec![]), |json| self.headers(json));
         let headers = headers.map_err(|mistake| mistake.within("headers"))?;
         let key = self.payload(&payloads[0], Side::Key, &headers)?;
         let value = self.payload(&payloads[1], Side::Value, &headers)?;
-        let record = Record {
-            timestamp,
-            ..self.record(key, value, &headers)
-        };
-        Ok(Line {
+        Ok(Entry {
             partition,
             offset,
-            record,
+            timestamp,
+            pair: [key, value],
+            headers,
         })
-    }
-
-    fn record(&self, key: Place, value: Place, headers: &[[Place; 2]]) -> Record<'_> {
-        let at = |place: &Place| place.clone().map(|range| &self.bytes[range]);
-        Record {
-            offset: 0,
-            timestamp: None,
-            key: at(&key),
-            value: at(&value),
-            headers: headers
-                .iter()
-                .map(|[name, value]| (at(name).unwrap_or_default(), at(value)))
-                .collect(),
-        }
     }
 
     /// A list as `kbo cat` prints it, or an object of names and values.
@@ -151,8 +198,8 @@ impl<'a> LineReader<'a> {
         let (name, wrong) = (side.name(), |mistake: Mistake, suffix| {
             mistake.within(&format!("{}{suffix}", side.name()))
         });
-        let in_header =
-            Frame::of(&self.record(Some(0..0), Some(0..0), headers), side).map(|frame| self.schemas.id_of(frame.name));
+        let in_header = Frame::of(&record(&self.bytes, &[Some(0..0), Some(0..0)], headers), side)
+            .map(|frame| self.schemas.id_of(frame.name));
         let (id, json) = match (payload.schema_id, payload.json) {
             (Some(id), Some(json)) if !json::is_null(id) => {
                 (Some(count(id).map_err(|mistake| wrong(mistake, "_schema_id"))?), json)

@@ -5,7 +5,7 @@ use kbo_kafka::files::records::Record;
 
 use crate::decoder::{Decoder, Rendered};
 use crate::frame::Side;
-use crate::json::{put, put_base64};
+use crate::json::{put, put_base64, put_text};
 
 /// Writes records one after the other.
 pub struct LineWriter<'a> {
@@ -130,6 +130,7 @@ impl<'a> LineWriter<'a> {
     }
 }
 
+#[inline(always)]
 fn put_key(line: &mut Vec<u8>, side: Side, suffix: &str) {
     for part in [",\"", side.name(), suffix, "\":"] {
         line.extend_from_slice(part.as_bytes());
@@ -139,7 +140,7 @@ fn put_key(line: &mut Vec<u8>, side: Side, suffix: &str) {
 fn put_rendered(line: &mut Vec<u8>, side: Side, rendered: Rendered<'_>) {
     match rendered {
         Rendered::Null => line.extend_from_slice(b"null"),
-        Rendered::Text(text) => put(line, text),
+        Rendered::Text(text) => put_text(line, text),
         Rendered::Json(json) => line.extend_from_slice(json.as_bytes()),
         Rendered::Decoded(id) => {
             put_key(line, side, "_schema_id");

@@ -15,12 +15,11 @@ fn schemas(files: &[(&str, &str)]) -> Result<Schemas, String> {
 
 /// The bytes of the value of a line in the topic `a`, and the JSON that gives the same bytes again.
 fn typed(schemas: &Schemas, value: &str) -> Result<(Vec<u8>, String), String> {
-    let (mut reader, mut line) = (LineReader::new(schemas), vec![]);
-    reader.begin_topic("a");
-    let record = reader
-        .read(&format!("{{\"value\":{value}}}"))
-        .map_err(|mistake| mistake.to_string())?
-        .record;
+    let (lines, mut line) = (
+        LineReader::read(schemas, "a", format!("{{\"value\":{value}}}").as_bytes()),
+        vec![],
+    );
+    let record = lines.iter().next().unwrap().1.map_err(ToString::to_string)?.record;
     LineWriter::new(Some(Decoder::exact(schemas))).write(&mut line, 0, &record);
     let line = String::from_utf8(line).unwrap();
     let json = line

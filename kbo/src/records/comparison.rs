@@ -185,24 +185,14 @@ impl Contents {
                 comparison.omit(overlap, reason, true);
             }
         }
-        // The second side is the one that may not answer, which spares reading the first.
-        let excerpts = chosen.iter().map(|overlap| overlap.sides[1].clone()).collect();
-        let mut served = vec![];
-        for (overlap, reading) in chosen.into_iter().zip(reader.read(second, excerpts).await?) {
-            match reading {
-                Ok(digest) => served.push((overlap, digest)),
-                Err(reason) => comparison.omit(overlap, reason, false),
-            }
-        }
-        let excerpts = served.iter().map(|(overlap, _)| overlap.sides[0].clone()).collect();
-        for ((overlap, second), reading) in served
-            .into_iter()
-            .zip(reader.read(Side::Stored(first), excerpts).await?)
-        {
-            match reading {
-                Ok(first) if first.is_like(&second) => comparison.equal_records += first.records(),
-                Ok(first) => comparison.differ(overlap.name, [first, second].map(|digest| digest.to_string())),
-                Err(reason) => comparison.omit(overlap, reason, false),
+        let read =
+            |side, at: usize| reader.read(side, chosen.iter().map(|overlap| overlap.sides[at].clone()).collect());
+        let (ones, others) = tokio::try_join!(read(Side::Stored(first), 0), read(second, 1))?;
+        for (overlap, readings) in chosen.into_iter().zip(ones.into_iter().zip(others)) {
+            match readings {
+                (Ok(one), Ok(other)) if one.is_like(&other) => comparison.equal_records += one.records(),
+                (Ok(one), Ok(other)) => comparison.differ(overlap.name, [one, other].map(|digest| digest.to_string())),
+                (Err(reason), _) | (_, Err(reason)) => comparison.omit(overlap, reason, false),
             }
         }
         comparison.differences.sort_by(|one, other| one.name.cmp(&other.name));

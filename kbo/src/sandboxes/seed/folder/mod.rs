@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `layout` | which file means what |
 //! | `description` | what `seed.toml` says, and where |
+//! | `lines` | the records in a topic's file |
 //! | `packing` | from a folder to a capture |
 //! | `writing`, `staging` | from any backup to a folder; how that takes the place of an earlier one |
 
 mod description;
 mod layout;
+mod lines;
 mod packing;
 mod staging;
 #[cfg(test)]
@@ -20,8 +22,9 @@ mod writing;
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io;
 use std::path::{Path, PathBuf};
+use std::thread::{Scope, ScopedJoinHandle};
 
 use description::Description;
 use kbo_core::text::one_line;
@@ -104,42 +107,6 @@ impl Folder {
         };
         folder.refuse_misnamed(&schema_files).map(|()| folder)
     }
-
-    /// Passes on the lines of a file that are not empty, each with its number, until `take` returns false.
-    fn lines(&self, file: &str, mut take: impl FnMut(u64, &str) -> Result<bool, Error>) -> Result<(), Error> {
-        let path = self.path.join(file);
-        let unread = || format!("cannot read {}", path.display());
-        let (mut input, mut bytes) = (text_of(&path).or_usage(unread)?, vec![]);
-        for number in 1.. {
-            bytes.clear();
-            let length = (&mut input)
-                .take(LONGEST + 1)
-                .read_until(b'\n', &mut bytes)
-                .or_usage(unread)?;
-            if length as u64 > LONGEST {
-                return Err(mistake(&path, Some(number), "it is longer than 256 MiB"));
-            }
-            let line = str::from_utf8(&bytes).map_err(|_| {
-                mistake(&path, Some(number), "it is not in UTF-8")
-                    .hint("save the file as UTF-8; bytes that are no text go into value_base64")
-            })?;
-            // Files that were joined have a byte order mark in their middle.
-            let line = line.trim_start_matches('\u{feff}').trim_ascii_end();
-            if length == 0 || !line.is_empty() && !take(number, line)? {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A file in UTF-8 may have any size. No such text begins with the mark of UTF-16.
-fn text_of(path: &Path) -> io::Result<Box<dyn BufRead>> {
-    let mut file = BufReader::with_capacity(1 << 18, regular::open(path)?);
-    Ok(match file.fill_buf()? {
-        [0xfe | 0xff, ..] => Box::new(Cursor::new(regular::read_given(path, LONGEST)?)),
-        _ => Box::new(file),
-    })
 }
 
 fn mistake(file: &Path, line: Option<u64>, why: impl Display) -> Error {
@@ -153,9 +120,17 @@ fn locked(folder: &Path, lock: fn(&File) -> io::Result<()>) -> Option<File> {
 }
 
 fn on_a_deep_stack<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work);
-        let ended = thread.or_usage(|| "cannot start a thread".to_owned())?.join();
-        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-    })
+    std::thread::scope(|scope| joined(spawned(scope, work)?))
+}
+
+fn spawned<'s, T: Send + 's>(
+    scope: &'s Scope<'s, '_>,
+    work: impl FnOnce() -> T + Send + 's,
+) -> Result<ScopedJoinHandle<'s, T>, Error> {
+    let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work);
+    thread.or_usage(|| "cannot start a thread".to_owned())
+}
+
+fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -1,7 +1,7 @@
 //! Packs a folder into a capture. The lines of a topic may be in any order of partitions, so their batches wait in a spool.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -106,7 +106,10 @@ impl Folder {
         let output = CaptureFile::unnamed(&std::env::temp_dir())?;
         let (mut spool, file) = (output.spool()?, output.reader()?);
         output.write::<Error>(Timestamp::UNIX_EPOCH, source, |dir| {
-            let (mut reader, mut offsets) = (LineReader::new(&self.schemas), BTreeMap::new());
+            let (mut offsets, mut room) = (
+                BTreeMap::new(),
+                MOST_PARTITIONS - topics.iter().map(|topic| topic.partitions).sum::<usize>(),
+            );
             for topic in &topics {
                 dir.topic(
                     topic.name,
@@ -114,7 +117,8 @@ impl Folder {
                     topic.entry.replicas.unwrap_or(1).into(),
                     topic.settings.clone(),
                 );
-                let lanes = self.read(topic, &mut reader, &mut spool)?;
+                let lanes = self.read(topic, topic.partitions..=topic.partitions + room, &mut spool)?;
+                room -= lanes.len() - topic.partitions;
                 offsets.insert(topic.name, drain(lanes, &spool, dir)?);
                 spool.clear()?;
             }
@@ -125,7 +129,7 @@ impl Folder {
         Ok(OpenBackup::of_open(file, &self.path)?)
     }
 
-    /// A topic has as many partitions as the `broker` gives, unless seed.toml has another one or its lines name more.
+    /// A topic has as many partitions as the `broker` gives, unless seed.toml has another number.
     fn topics<'f>(&'f self, unnamed: &'f TopicEntry, broker: &Settings) -> Result<Vec<Topic<'f>>, Error> {
         let (mut topics, mut all) = (vec![], 0);
         let usual: usize = broker
@@ -139,18 +143,7 @@ impl Folder {
                 ("start_offsets", &entry.start_offsets),
                 ("end_offsets", &entry.end_offsets),
             ];
-            let mut named = usual.max(entry.start_offsets.len()).max(entry.end_offsets.len());
-            if let (Some(file), None) = (file, entry.partitions) {
-                self.lines(file, |_, line| {
-                    let number = LineReader::partition_in(line).and_then(|number| usize::try_from(number).ok());
-                    named = named.max(
-                        number
-                            .filter(|number| *number < MOST_PARTITIONS)
-                            .map_or(0, |number| number + 1),
-                    );
-                    Ok(true)
-                })?;
-            }
+            let named = usual.max(entry.start_offsets.len()).max(entry.end_offsets.len());
             let partitions = entry.partitions.map_or(named, |number| number as usize);
             all += partitions;
             if partitions == 0 || all > MOST_PARTITIONS {
@@ -182,7 +175,8 @@ impl Folder {
         Ok(topics)
     }
 
-    fn read(&self, topic: &Topic<'_>, reader: &mut LineReader<'_>, spool: &mut Spool) -> Result<Vec<Lane>, Error> {
+    /// Unless seed.toml has the number of partitions, the lines may name further ones, within `counts`.
+    fn read(&self, topic: &Topic<'_>, counts: RangeInclusive<usize>, spool: &mut Spool) -> Result<Vec<Lane>, Error> {
         let lane = |number| {
             let start = topic
                 .entry
@@ -201,21 +195,26 @@ impl Folder {
                 ..Lane::default()
             }
         };
-        let (mut lanes, most) = (
-            Vec::from_iter((0..topic.partitions).map(lane)),
-            BATCH.min(PENDING / topic.partitions),
-        );
+        let mut lanes = Vec::from_iter((0..*counts.start()).map(lane));
         let Some(file) = topic.file else { return Ok(lanes) };
-        let count = i32::try_from(topic.partitions).unwrap_or(i32::MAX);
-        reader.begin_topic(topic.name);
-        self.lines(file, |number, text| {
+        let (count, mut has_hashed) = (i32::try_from(lanes.len()).unwrap_or(i32::MAX), false);
+        self.lines(topic.name, file, |number, line| {
             let wrong = |why: Mistake| mistake(&self.path.join(file), Some(number), why);
-            let line = reader.read(text).map_err(wrong)?;
+            has_hashed |= line.partition.is_none() && line.record.key.is_some();
             let partition = line
                 .partition
                 .or_else(|| Some(partition_of(line.record.key?, count)))
                 .unwrap_or(0);
-            let lane = lanes.get_mut(partition.unsigned_abs() as usize).ok_or_else(|| {
+            let position = partition.unsigned_abs() as usize;
+            if topic.entry.partitions.is_none() && position < *counts.end() {
+                lanes.extend((lanes.len()..=position).map(lane));
+            }
+            // Only the final number of partitions tells where those keys belong.
+            if has_hashed && lanes.len() > *counts.start() {
+                return Ok(true);
+            }
+            let most = BATCH.min(PENDING / lanes.len());
+            let lane = lanes.get_mut(position).ok_or_else(|| {
                 let why = format!("the topic has {}, and they count from 0", counted(count, "partition"));
                 wrong(Mistake::new(why).within("partition"))
                     .hint(format!("set `partitions` of the topic in {DESCRIPTION}"))
@@ -242,6 +241,10 @@ impl Folder {
             }
             Ok(true)
         })?;
+        if has_hashed && lanes.len() > *counts.start() {
+            spool.clear()?;
+            return self.read(topic, lanes.len()..=*counts.end(), spool);
+        }
         Ok(lanes)
     }
 }

@@ -9,9 +9,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use kbo_core::text::quoted;
-use kbo_schemas::LineReader;
 
-use super::{DESCRIPTION, Folder, locked, mistake, on_a_deep_stack, own_files};
+use super::{DESCRIPTION, Folder, locked, on_a_deep_stack, own_files};
 use crate::Error;
 use crate::error::OrUsage;
 
@@ -74,17 +73,13 @@ pub(in crate::sandboxes::seed) fn check(folder: &Path, force: bool) -> Result<()
 impl Folder {
     /// Other programs have files with the same ending. Beside a seed.toml, the first line of each is proof enough.
     fn prove(&self) -> Result<(), Error> {
-        let (mut reader, mut has_records) = (LineReader::new(&self.schemas), false);
+        let mut has_records = false;
         let is_described = self.files.iter().any(|file| file == DESCRIPTION);
         for (topic, file) in self.topic_files()? {
             let Some(file) = file else { continue };
-            reader.begin_topic(topic);
-            self.lines(file, |number, line| {
+            self.lines(topic, file, |_, _| {
                 has_records = true;
-                reader
-                    .read(line)
-                    .map(|_| !is_described)
-                    .map_err(|why| mistake(&self.path.join(file), Some(number), why))
+                Ok(!is_described)
             })?;
         }
         if is_described || has_records {

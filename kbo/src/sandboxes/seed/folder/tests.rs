@@ -496,3 +496,15 @@ fn a_line_that_is_added_to_a_capture_goes_behind_its_end() {
     let contents = look(packed(&[("a.jsonl", lines), ("seed.toml", "topics.a.end_offsets = [2]")]).unwrap());
     assert_eq!(seen(&contents)[&("a".to_owned(), 0)].1[1].0, 2);
 }
+
+#[test]
+fn lines_that_name_a_partition_decide_their_number_and_a_late_mistake_has_its_line() {
+    let lines = "{\"key\":\"21\"}\n\n".repeat(100_000) + "{\"value\":1,\"partition\":6}\n";
+    let seen = seen(&look(packed(&[("a.jsonl", &lines)]).unwrap()));
+    assert_eq!(
+        Vec::from_iter(seen.values().map(|(offsets, _)| offsets.end)),
+        [0, 0, 0, 100_000, 0, 0, 1]
+    );
+    let error = packed(&[("a.jsonl", &(lines + "{}"))]).err().unwrap();
+    assert!(error.message.contains("a.jsonl:200002: "), "{error}");
+}

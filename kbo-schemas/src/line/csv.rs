@@ -5,78 +5,108 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kbo::cli::backups::Record;
-use kbo::cli::schemas::{LineWriter, Rendered, Side};
+use kbo_kafka::files::records::Record;
 
+use super::LineWriter;
+use crate::decoder::Rendered;
+use crate::frame::Side;
+use crate::json::{put, put_with_quotes_marked};
+
+/// A line may be far longer than its record, so it is passed on in pieces of this size.
+const PIECE: usize = 64 << 10;
 /// What precedes bytes that are not text.
 const BASE64: &str = "base64:";
 
 /// How keys, values and headers are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cells {
+pub enum Cells {
     /// No spreadsheet runs them, and different bytes never look alike.
     Guarded,
     /// Text stays as it is.
     Raw,
 }
 
-pub(super) fn head(lines: &LineWriter<'_>) -> String {
-    let ids = lines.decoder.as_ref().map_or("", |_| ",key_schema_id,value_schema_id");
-    format!("partition,offset,timestamp,key,value,headers{ids}")
-}
-
-/// Writes the cell that begins a line if there are several topics.
-pub(super) fn write_topic(out: &mut impl Write, topic: &str, cells: Cells) -> io::Result<()> {
-    // A cell is written with the comma before it.
-    let mut cell = vec![];
-    write_cell(&mut cell, &cells.text(Rendered::Text(topic)))?;
-    cell.rotate_left(1);
-    out.write_all(&cell)
-}
-
-/// Writes a line without its end.
-pub(super) fn write(
-    out: &mut impl Write,
-    lines: &mut LineWriter<'_>,
-    partition: i32,
-    record: &Record<'_>,
+/// Writes the lines of a table, each without its end.
+pub struct CsvWriter {
     cells: Cells,
-) -> io::Result<()> {
-    let mut text = format!("{partition},{},", record.offset).into_bytes();
-    record
-        .timestamp
-        .into_iter()
-        .for_each(|time| lines.write_time(&mut text, time));
-    out.write_all(&text)?;
-    let (mut ids, mut is_undecoded) = (String::new(), false);
-    for side in Side::BOTH {
-        text.clear();
-        let mut rendered = lines.render(record, side, &mut text);
-        is_undecoded |= matches!(rendered, Rendered::Bytes(_));
-        ids.extend(lines.decoder.as_ref().map(|_| ','));
-        if let Rendered::Decoded(id) = rendered {
-            ids += &id.to_string();
-            rendered = Rendered::plain(Some(&text));
+    /// What is not passed on yet.
+    line: Vec<u8>,
+    /// The JSON of a key or a value.
+    json: Vec<u8>,
+}
+
+impl CsvWriter {
+    pub fn new(cells: Cells) -> Self {
+        Self {
+            cells,
+            line: vec![],
+            json: vec![],
         }
-        write_cell(out, &cells.text(rendered))?;
     }
-    lines.undecoded += u64::from(is_undecoded);
-    let mut headers = String::new();
-    for (name, value) in &record.headers {
-        if !headers.is_empty() {
-            headers.push(';');
+
+    pub fn head(lines: &LineWriter<'_>, has_topics: bool) -> String {
+        let ids = lines.decoder.as_ref().map_or("", |_| ",key_schema_id,value_schema_id");
+        format!(
+            "{}partition,offset,timestamp,key,value,headers{ids}",
+            if has_topics { "topic," } else { "" }
+        )
+    }
+
+    pub fn write(
+        &mut self,
+        out: &mut dyn Write,
+        lines: &mut LineWriter<'_>,
+        (topic, partition): (Option<&str>, i32),
+        record: &Record<'_>,
+    ) -> io::Result<()> {
+        let Self { cells, line, json } = self;
+        line.clear();
+        if let Some(topic) = topic {
+            write_cell(out, line, &cells.text(Rendered::Text(topic)))?;
+            line.push(b',');
         }
-        headers.extend([
-            &*String::from_utf8_lossy(name),
-            "=",
-            &*cells.text(Rendered::plain(*value)),
-        ]);
+        for number in [partition.into(), record.offset] {
+            put(line, &number);
+            line.push(b',');
+        }
+        record
+            .timestamp
+            .into_iter()
+            .for_each(|time| lines.write_time(line, time));
+        let (mut ids, mut is_undecoded) = ([None; 2], false);
+        for side in Side::BOTH {
+            json.clear();
+            let mut rendered = lines.render(record, side, json);
+            is_undecoded |= matches!(rendered, Rendered::Bytes(_));
+            if let Rendered::Decoded(id) = rendered {
+                (ids[side as usize], rendered) = (Some(id), Rendered::plain(Some(json)));
+            }
+            line.push(b',');
+            write_cell(out, line, &cells.text(rendered))?;
+        }
+        lines.undecoded += u64::from(is_undecoded);
+        let mut headers = String::new();
+        for (name, value) in &record.headers {
+            if !headers.is_empty() {
+                headers.push(';');
+            }
+            headers.extend([
+                &*String::from_utf8_lossy(name),
+                "=",
+                &*cells.text(Rendered::plain(*value)),
+            ]);
+        }
+        if *cells == Cells::Guarded && is_formula(headers.trim_start_matches('\'')) {
+            headers.insert(0, '\'');
+        }
+        line.push(b',');
+        write_cell(out, line, &headers)?;
+        for id in ids.iter().filter(|_| lines.decoder.is_some()) {
+            line.push(b',');
+            id.iter().for_each(|id| put(line, id));
+        }
+        out.write_all(line)
     }
-    if cells == Cells::Guarded && is_formula(headers.trim_start_matches('\'')) {
-        headers.insert(0, '\'');
-    }
-    write_cell(out, &headers)?;
-    out.write_all(ids.as_bytes())
 }
 
 impl Cells {
@@ -107,14 +137,21 @@ fn is_formula(text: &str) -> bool {
     text.starts_with(['\t', '\r', '\n']) || has_sign && !is_number()
 }
 
-/// Writes a comma and a cell.
-fn write_cell(out: &mut impl Write, text: &str) -> io::Result<()> {
-    if !text.contains([',', '"', '\n', '\r']) {
-        return write!(out, ",{text}");
+fn write_cell(out: &mut dyn Write, line: &mut Vec<u8>, text: &str) -> io::Result<()> {
+    // Without an early end, the compiler looks at many bytes at once.
+    let needs_quotes = text
+        .bytes()
+        .fold(false, |needs, byte| needs | matches!(byte, b',' | b'"' | b'\n' | b'\r'));
+    line.extend(needs_quotes.then_some(b'"'));
+    for piece in text.as_bytes().chunks(PIECE) {
+        put_with_quotes_marked(line, piece, b'"');
+        if line.len() >= PIECE {
+            out.write_all(line)?;
+            line.clear();
+        }
     }
-    out.write_all(b",")?;
-    // Between two parts, this doubles the quotation mark.
-    text.split('"').try_for_each(|part| write!(out, "\"{part}\""))
+    line.extend(needs_quotes.then_some(b'"'));
+    Ok(())
 }
 
 #[cfg(test)]
@@ -123,7 +160,9 @@ mod tests {
 
     fn line(record: &Record<'_>, cells: Cells) -> String {
         let mut line = vec![];
-        write(&mut line, &mut LineWriter::new(None), 3, record, cells).unwrap();
+        CsvWriter::new(cells)
+            .write(&mut line, &mut LineWriter::new(None), (None, 3), record)
+            .unwrap();
         String::from_utf8(line).unwrap()
     }
 
