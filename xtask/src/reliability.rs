@@ -166,6 +166,7 @@ mod tests {
             "bench bucket",
             "bench load",
             "bench partitions",
+            "bench commands",
             "bench schemas",
             "bench suite",
             "bench change",

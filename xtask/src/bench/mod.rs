@@ -7,6 +7,7 @@ mod archive;
 mod branch;
 mod capture;
 mod change;
+mod commands;
 mod copy;
 mod drill;
 mod files;
@@ -111,6 +112,14 @@ enum Only {
         #[arg(long, default_value_t = 40)]
         tests: u32,
     },
+    /// Measure backup, cat, capture, diff and replay of one topic, each beside the plain tool for its job
+    Commands {
+        #[command(flatten)]
+        rounds: Rounds,
+        /// Size of the records
+        #[arg(long, default_value_t = 1000)]
+        megabytes: u32,
+    },
     /// Measure a branch with 500 schemas beside one without, `kbo cat --decode` beside confluent-kafka, and packing a folder beside kcat
     Schemas {
         #[command(flatten)]
@@ -151,6 +160,12 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             return on_engine("bench schemas", |table| {
                 schemas::measure(table, *megabytes, rounds.pairs.get())
             });
+        }
+        Some(Only::Commands { rounds, megabytes }) => {
+            let measured = record("bench commands", |table| {
+                commands::measure(table, *megabytes, rounds.pairs.get())
+            });
+            return measured.map(|()| ExitCode::SUCCESS);
         }
         None => {}
     }

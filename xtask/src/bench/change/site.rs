@@ -77,7 +77,7 @@ impl Site {
     }
 
     /// Creates a folder that lasts until [`Site::clear`].
-    pub(super) fn folder(&self, name: &str) -> Result<PathBuf> {
+    pub(in crate::bench) fn folder(&self, name: &str) -> Result<PathBuf> {
         let folder = self.lab.dir().join("bench").join(name);
         fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(folder)
@@ -124,7 +124,7 @@ impl Site {
         Ok(kbo)
     }
 
-    pub(super) fn log_dirs(&self) -> Result<Vec<PathBuf>> {
+    pub(in crate::bench) fn log_dirs(&self) -> Result<Vec<PathBuf>> {
         self.lab
             .nodes()
             .iter()
