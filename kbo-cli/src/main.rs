@@ -45,11 +45,11 @@ fn parsed() -> Result<Cli, clap::Error> {
         |words: Vec<std::ffi::OsString>| Cli::from_arg_matches(&args::help::command().try_get_matches_from(words)?);
     let error = match parse(std::env::args_os().collect()) {
         Err(error) if is_without_command(&error) && menu::is_possible() => error,
-        Err(error) if error.kind() == clap::error::ErrorKind::MissingRequiredArgument => {
-            let again = with_backup_apart(std::env::args_os().collect()).and_then(|words| parse(words).ok());
-            return again
-                .filter(|cli| matches!(cli.command, args::Command::Restore(_)))
-                .ok_or(error);
+        Err(error) if error.use_stderr() => {
+            let again = |list| parse(with_backup_apart(std::env::args_os().collect(), list)?).ok();
+            let restore = again("--topic").filter(|cli| matches!(cli.command, args::Command::Restore(_)));
+            let replay = || again("--bootstrap").filter(|cli| matches!(cli.command, args::Command::Replay(_)));
+            return restore.or_else(replay).ok_or(error);
         }
         parsed => return parsed,
     };
@@ -57,9 +57,9 @@ fn parsed() -> Result<Cli, clap::Error> {
     parse(menu.collect()).ok().filter(|cli| !cli.global.json).ok_or(error)
 }
 
-/// In `restore --topic orders latest`, the list of topics has taken the backup too.
-fn with_backup_apart(mut words: Vec<std::ffi::OsString>) -> Option<Vec<std::ffi::OsString>> {
-    let option = words.iter().rposition(|word| word == "--topic")?;
+/// In `restore --topic orders latest`, the option with a `list` has taken the backup too.
+fn with_backup_apart(mut words: Vec<std::ffi::OsString>, list: &str) -> Option<Vec<std::ffi::OsString>> {
+    let option = words.iter().rposition(|word| word == list)?;
     let names = words[option + 1..]
         .iter()
         .take_while(|word| !word.as_encoded_bytes().starts_with(b"-"));

@@ -285,3 +285,21 @@ fn an_engine_that_is_named_is_not_passed_over() {
         "{said:?}"
     );
 }
+
+#[test]
+fn a_list_leaves_the_last_word_to_the_backup() {
+    let scene = with_capture();
+    says(
+        &scene,
+        "restore --topic orders payments seed.tar",
+        2,
+        "seed.tar is a capture",
+    );
+    says(&scene, "restore --topic orders --topic seed.tar", 2, "required");
+    says(
+        &scene,
+        "replay --topic orders --bootstrap 127.0.0.1:1 ./none.tar",
+        2,
+        "cannot open ./none.tar",
+    );
+}

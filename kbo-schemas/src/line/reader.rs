@@ -32,6 +32,8 @@ pub struct Lines {
     entries: Vec<(u64, Result<Entry, Mistake>)>,
     /// With the empty ones.
     pub count: u64,
+    /// The bytes of their text.
+    pub length: usize,
 }
 
 struct Entry {
@@ -95,7 +97,7 @@ impl<'a> LineReader<'a> {
     /// The time of a record that has none in its line: 2026-01-01T00:00:00Z.
     pub const USUAL_TIME: i64 = 1_767_225_600_000;
 
-    /// `text` ends with a whole line.
+    /// `text` ends with a whole line. Defaults can make records far larger than their lines, and then it leaves a rest.
     pub fn read(schemas: &'a Schemas, topic: &'a str, text: &[u8]) -> Lines {
         const NO_TEXT: &str =
             "it is not in UTF-8; save the file as that, and put bytes that are no text into value_base64";
@@ -116,7 +118,7 @@ impl<'a> LineReader<'a> {
             0,
         );
         let mut rest = text;
-        while !rest.is_empty() && !matches!(entries.last(), Some((_, Err(_)))) {
+        while !rest.is_empty() && reader.bytes.len() < 4 << 20 && !matches!(entries.last(), Some((_, Err(_)))) {
             let (line, behind) = rest.split_at(memchr::memchr(b'\n', rest).map_or(rest.len(), |end| end + 1));
             // Files that were joined have a byte order mark in their middle.
             match str::from_utf8(line).map(|line| line.trim_start_matches('\u{feff}').trim_ascii_end()) {
@@ -128,6 +130,7 @@ impl<'a> LineReader<'a> {
         }
         Lines {
             bytes: reader.bytes,
+            length: text.len() - rest.len(),
             entries,
             count,
         }

@@ -44,7 +44,13 @@ impl RegistryClient {
         let usual = topics
             .iter()
             .flat_map(|topic| [format!("{topic}-key"), format!("{topic}-value")]);
-        copier.add_subjects(usual.chain(all.iter().filter(is_of_topic).cloned()).collect())?;
+        let unlisted = BTreeSet::from_iter(usual.filter(|subject| !all.contains(subject)));
+        copier.add_subjects(all.iter().filter(is_of_topic).cloned().collect())?;
+        match copier.add_subjects(unlisted.clone()) {
+            // A registry with rights for each subject refuses also those that do not exist.
+            Err(error) if error.kind == NodeErrorKind::Refused => copier.asked = &copier.asked - &unlisted,
+            added => added?,
+        }
         let mut names = copier.unknown(usage.names());
         if names.len() > MOST_QUESTIONS {
             let mut whole = Copier::new(self);

@@ -29,7 +29,7 @@ const ROWS: [([&str; 2], [&str; 2], f64); 7] = [
         ["`kbo backup` into archives", "kbo backup"],
         [
             "`tar` into `zstd -1 -T2`, with a sync",
-            "tar -cC $DATA --warning=none --exclude='__*' . | zstd -1 -T2 >out; sync out",
+            "(cd $DATA; tar -c $TOPIC-*) | zstd -1 -T2 >out; sync out",
         ],
         0.9,
     ),

@@ -70,9 +70,13 @@ impl Bench {
         let begun = Instant::now();
         let address = output(&mut self.kbo(&format!("branch {seed}"))?)?;
         output(Command::new("kcat").args(["-b", address.trim(), "-Cq", "-t", "orders", "-o", "0", "-c", "1"]))?;
-        if has_schemas {
-            lab::ask("GET", &format!("http://{}/schemas/ids/{SCHEMAS}", address.trim()), "")?;
-        }
+        // A request starts a process, which takes longer than its answer, so both sides make one.
+        let path = if has_schemas {
+            format!("schemas/ids/{SCHEMAS}")
+        } else {
+            "subjects".to_owned()
+        };
+        lab::ask("GET", &format!("http://{}/{path}", address.trim()), "")?;
         Ok(begun.elapsed().as_secs_f64())
     }
 
@@ -184,7 +188,8 @@ impl Bench {
 /// The seconds of a command, its peak memory in MiB, and the number of orders that it prints.
 fn printing(command: &mut Command) -> Result<(f64, f64, u64)> {
     let (mut meter, begun) = (Meter::new()?, Instant::now());
-    let mut child = command.stdout(Stdio::piped()).spawn()?;
+    // Otherwise kbo would leave the work to a child, which the meter does not know.
+    let mut child = command.env("KBO_APART", "1").stdout(Stdio::piped()).spawn()?;
     let mut count = Command::new("grep");
     count.args(["-cF", "\"customer\""]).stdout(Stdio::piped());
     let count = count.stdin(child.stdout.take().context("no output")?).spawn()?;

@@ -18,6 +18,11 @@ pub(super) enum SchemaSource {
     Branch(Schemas),
 }
 
+/// A client's file may name a registry that has nothing to do with this capture.
+fn is_excusable(capture: &Capture, error: &Error) -> bool {
+    capture.schema_registry.is_none() && error.outcome != Outcome::Interrupted
+}
+
 impl SchemaSource {
     pub(super) fn of(capture: &Capture) -> Result<Self, Error> {
         if let Some(settled) = &capture.branch {
@@ -29,8 +34,8 @@ impl SchemaSource {
         let url = capture.schema_registry.as_deref();
         match schema_registry(&capture.client_file()?, url, &capture.cancel) {
             Ok(client) => Ok(client.map_or(Self::None, |client| Self::Registry(Box::new(client)))),
-            Err(error) if url.is_some() || error.outcome == Outcome::Interrupted => Err(error),
-            Err(error) => Ok(Self::Unreadable(error)),
+            Err(error) if is_excusable(capture, &error) => Ok(Self::Unreadable(error)),
+            Err(error) => Err(error),
         }
     }
 
@@ -47,7 +52,10 @@ impl SchemaSource {
         match self {
             Self::Registry(client) => {
                 let topics = Vec::from_iter(selection.topics.keys().cloned());
-                let mut copied = client.copy(&topics, usage).map_err(of_kafka)?;
+                let mut copied = match client.copy(&topics, usage).map_err(of_kafka) {
+                    Err(error) if is_excusable(selection.capture, &error) => return Self::Unreadable(error).take(selection, usage),
+                    copied => copied?,
+                };
                 // The topic may be what an earlier registry has left.
                 let end = own_topic.and_then(|topic| topic.partitions.get(&0));
                 copied.schemas.topic_offset = end.map_or(0, |offsets| offsets.end);

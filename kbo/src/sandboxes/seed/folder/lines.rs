@@ -30,16 +30,21 @@ impl Folder {
             .map_or(1, usize::from)
             .min(MOST_THREADS);
         std::thread::scope(|scope| {
+            let parse =
+                |block: Vec<u8>| spawned(scope, move || (LineReader::read(&self.schemas, topic, &block), block));
             let mut parsing = VecDeque::new();
             loop {
                 while parsing.len() <= threads
                     && let Some(block) = next_block(&mut input).or_usage(unread)?
                 {
-                    parsing.push_back(spawned(scope, move || LineReader::read(&self.schemas, topic, &block))?);
+                    parsing.push_back(parse(block)?);
                 }
-                let Some(lines) = parsing.pop_front().map(joined) else {
+                let Some((lines, block)) = parsing.pop_front().map(joined) else {
                     return Ok(());
                 };
+                if lines.length < block.len() {
+                    parsing.push_front(parse(block[lines.length..].to_vec())?);
+                }
                 for (before, line) in lines.iter() {
                     let number = first + before;
                     if !take(number, line.map_err(|why| mistake(&path, Some(number), why))?)? {

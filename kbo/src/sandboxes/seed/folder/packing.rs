@@ -198,6 +198,7 @@ impl Folder {
         let mut lanes = Vec::from_iter((0..*counts.start()).map(lane));
         let Some(file) = topic.file else { return Ok(lanes) };
         let (count, mut has_hashed) = (i32::try_from(lanes.len()).unwrap_or(i32::MAX), false);
+        let mut doubted = None;
         self.lines(topic.name, file, |number, line| {
             let wrong = |why: Mistake| mistake(&self.path.join(file), Some(number), why);
             has_hashed |= line.partition.is_none() && line.record.key.is_some();
@@ -231,9 +232,14 @@ impl Folder {
                     "it must be at least {}, by the earlier lines and the start of partition {partition}",
                     lane.next
                 );
-                return Err(
-                    wrong(Mistake::new(why).within("offset")).hint("without the field, a record gets the next offset")
-                );
+                let error =
+                    wrong(Mistake::new(why).within("offset")).hint("without the field, a record gets the next offset");
+                if !has_hashed || topic.entry.partitions.is_some() {
+                    return Err(error);
+                }
+                // A later line may show that the key belongs elsewhere.
+                doubted.get_or_insert(error);
+                return Ok(true);
             }
             lane.add(&line.record, offset, most);
             if lane.sealed.len() > most / 2 {
@@ -245,7 +251,7 @@ impl Folder {
             spool.clear()?;
             return self.read(topic, lanes.len()..=*counts.end(), spool);
         }
-        Ok(lanes)
+        doubted.map_or(Ok(lanes), Err)
     }
 }
 

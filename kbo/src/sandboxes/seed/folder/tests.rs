@@ -505,6 +505,19 @@ fn lines_that_name_a_partition_decide_their_number_and_a_late_mistake_has_its_li
         Vec::from_iter(seen.values().map(|(offsets, _)| offsets.end)),
         [0, 0, 0, 100_000, 0, 0, 1]
     );
+    let numbered = "{\"key\":\"c1\",\"offset\":0}\n{\"key\":\"c2\",\"offset\":0}\n{\"value\":3,\"partition\":2}";
+    assert!(packed(&[("a.jsonl", numbered)]).is_ok());
     let error = packed(&[("a.jsonl", &(lines + "{}"))]).err().unwrap();
     assert!(error.message.contains("a.jsonl:200002: "), "{error}");
+}
+
+#[test]
+fn records_that_are_far_larger_than_their_lines_are_all_there() {
+    let schema = ORDER.replace(
+        "\"long\"",
+        &format!("\"string\",\"default\":\"{}\"", "x".repeat(100_000)),
+    );
+    let lines = "{\"value\":{\"mail\":null}}\n".repeat(100);
+    let contents = look(packed(&[("a.jsonl", &lines), ("schemas/a-value.avsc", &schema)]).unwrap());
+    assert_eq!(seen(&contents)[&("a".to_owned(), 0)].1.len(), 100);
 }
