@@ -47,7 +47,8 @@ async fn manifests_whose_names_could_lead_out_are_refused_by_the_file() {
         ),
         (Box::new(|m| m.format = 3), "format 3"),
         (Box::new(|m| m.format = 4), "kbo replay"),
-        (Box::new(|m| m.format = 5), "use a newer kbo"),
+        (Box::new(|m| m.format = 5), "kbo replay"),
+        (Box::new(|m| m.format = 6), "use a newer kbo"),
     ];
     for (change, why) in changes {
         let error = read_back(change).await.unwrap_err();

@@ -160,7 +160,8 @@ fn every_command_that_a_sentence_names_is_there() {
 #[test]
 fn every_toml_block_of_the_documents_has_only_keys_that_kbo_knows() {
     let mut whole = 0;
-    for (name, text) in documents() {
+    // That page shows a seed.toml, which its session reads.
+    for (name, text) in documents().into_iter().filter(|(name, _)| !name.ends_with("/seeds.md")) {
         for (_, lines) in blocks(&text).into_iter().filter(|(kind, _)| kind == "toml") {
             let block = lines.join("\n");
             let raw: Raw = Figment::from(Toml::string(&block))
