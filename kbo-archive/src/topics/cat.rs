@@ -29,6 +29,8 @@ pub struct Chosen {
     /// Leave out what a consumer with `read_committed` does not see: aborted transactions, and everything since the beginning of an open
     /// one.
     pub committed_only: bool,
+    /// Whether the partitions come in the order of their numbers, and not in that of the store. It takes more passes.
+    pub by_number: bool,
 }
 
 impl Chosen {
@@ -41,6 +43,7 @@ impl Chosen {
             times: None,
             key: None,
             committed_only: false,
+            by_number: false,
         }
     }
 }
@@ -60,14 +63,12 @@ pub fn cat(
     watch: &Watch<'_>,
     take: &mut Take<'_>,
 ) -> Result<(), Error> {
-    let mut by_archive: BTreeMap<&str, Vec<&Replica>> = BTreeMap::new();
-    let partitions = contents.topics.get(&chosen.topic).into_iter();
-    for (number, partition) in partitions.flat_map(|topic| &topic.partitions) {
-        if let (Some(Held { source, replica, .. }), true) =
-            (&partition.held, chosen.partition.is_none_or(|wanted| wanted == *number))
-        {
-            by_archive.entry(source).or_default().push(replica);
-        }
+    let replicas = contents.topics.get(&chosen.topic).into_iter();
+    let replicas = replicas.flat_map(|topic| topic.partitions.values().filter_map(|one| one.held.as_ref()));
+    let is_chosen = |held: &&Held| chosen.partition.is_none_or(|wanted| wanted == held.replica.partition);
+    let mut wanted = Vec::from_iter(replicas.filter(is_chosen));
+    if !chosen.by_number {
+        wanted.sort_by_key(|held| &held.source);
     }
     let mut reader = RecordReader {
         chosen,
@@ -76,13 +77,21 @@ pub fn cat(
         take,
         is_over: false,
     };
-    for (source, replicas) in by_archive {
-        let Some(archive) = backup.manifest().archives.iter().find(|archive| archive.name == source) else {
+    let shares_pass = |one: &&Held, next: &&Held| {
+        one.source == next.source && (!chosen.by_number || precedes(&one.replica, &next.replica))
+    };
+    for pass in wanted.chunk_by(shares_pass) {
+        let Some(archive) = backup
+            .manifest()
+            .archives
+            .iter()
+            .find(|archive| archive.name == pass[0].source)
+        else {
             continue;
         };
-        let folders: Vec<String> = replicas.iter().map(|replica| replica.folder.clone()).collect();
+        let replicas = pass.iter().map(|held| &held.replica);
+        let folders: Vec<String> = replicas.clone().map(|replica| replica.folder.clone()).collect();
         reader.replicas = replicas
-            .into_iter()
             .map(|replica| (replica.folder.as_str(), Visible::of(replica, chosen)))
             .collect();
         match backup.read(archive, Some(&folders), &mut reader, watch) {
@@ -91,6 +100,12 @@ pub fn cat(
         }
     }
     Ok(())
+}
+
+/// Whether every store has a replica before the one with the next number. Some sort the folders of a log dir by name, others by number.
+fn precedes(one: &Replica, next: &Replica) -> bool {
+    let [one, next] = [one, next].map(|replica| replica.folder.rsplit_once('/').unwrap_or(("", &replica.folder)));
+    one.0 == next.0 && one.1 < next.1
 }
 
 /// Counts the records that the users' partitions have before their starts.

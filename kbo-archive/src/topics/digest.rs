@@ -1,7 +1,7 @@
 //! Digests of the records at some offsets of a partition, wherever they are read.
 //!
 //! Unlike a [`Tally`](super::Tally), a digest does not depend on batches, compression or leader epochs: a restore of a topic and a replay
-//! change those.
+//! change those. It is never stored, and guards against no forgery, so its hash is a fast one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use kbo_disk::error::Error;
 use kbo_kafka::files::records::{Record, records};
 use kbo_kafka::files::rules::segment_file;
 use kbo_kafka::files::segment::{CONTROL, HEADER, Header, Keep, RecordBatch, Verifier};
-use sha2::Digest as _;
+use twox_hash::XxHash3_128;
 
 use super::cat::{Chosen, cat};
 use super::look::within;
@@ -22,12 +22,12 @@ use super::opened::{Files, Opened, Watch};
 pub type Excerpt = (Held, Range<i64>);
 
 /// Sums up offsets, timestamps, keys, values and headers of the records in a range, and how its transactions end.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Digest {
     offsets: Range<i64>,
     records: u64,
     earliest: Option<i64>,
-    hasher: sha2::Sha256,
+    hasher: XxHash3_128,
 }
 
 impl Digest {
@@ -37,7 +37,7 @@ impl Digest {
             offsets,
             records: 0,
             earliest: None,
-            hasher: sha2::Sha256::new(),
+            hasher: XxHash3_128::new(),
         }
     }
 
@@ -53,7 +53,7 @@ impl Digest {
 
     /// Whether both have taken the same records.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.hasher.clone().finalize() == other.hasher.clone().finalize()
+        self.hasher.finish_128() == other.hasher.finish_128()
     }
 
     /// Takes the next whole batches, as a broker serves them.
@@ -87,21 +87,25 @@ impl Digest {
             (-2, None)
         } else {
             self.records += 1;
-            self.earliest = self.earliest.into_iter().chain(record.timestamp).min();
+            if let Some(time) = record.timestamp {
+                self.earliest = Some(self.earliest.unwrap_or(time).min(time));
+            }
             (record.timestamp.unwrap_or(-1), record.value)
         };
         let parts = [record.key, value, Some(headers)];
         let [key, value, headers] = parts.map(|bytes| bytes.map_or(-1, |bytes| bytes.len() as i64));
         let numbers = [record.offset, time, key, value, headers];
-        self.hasher.update(numbers.map(i64::to_be_bytes).as_flattened());
-        parts.into_iter().flatten().for_each(|bytes| self.hasher.update(bytes));
+        self.hasher.write(numbers.map(i64::to_be_bytes).as_flattened());
+        for bytes in parts {
+            self.hasher.write(bytes.unwrap_or_default());
+        }
     }
 }
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sum = hex::encode(&self.hasher.clone().finalize()[..4]);
-        write!(f, "{} at {:?}, digest {sum}", self.records, self.offsets)
+        let sum = self.hasher.finish_128() as u32;
+        write!(f, "{} at {:?}, digest {sum:08x}", self.records, self.offsets)
     }
 }
 
@@ -144,22 +148,39 @@ pub fn committed_digests(
     excerpts: &[Excerpt],
     watch: &Watch<'_>,
 ) -> Result<Vec<Digest>, Error> {
-    let digest = |(held, offsets): &Excerpt| {
-        let (mut digest, mut chosen) = (Digest::new(offsets.clone()), Chosen::all_of(&held.replica.topic));
-        (chosen.partition, chosen.offsets, chosen.committed_only) =
-            (Some(held.replica.partition), offsets.clone(), true);
-        cat(backup, contents, &chosen, watch, &mut |_, record| {
-            let headers = if record.headers.is_empty() {
-                String::new()
-            } else {
-                format!("{:?}", record.headers)
-            };
-            digest.add_record(record, headers.as_bytes(), false);
+    let mut digests = Vec::from_iter(excerpts.iter().map(|(_, offsets)| Digest::new(offsets.clone())));
+    let mut topics = BTreeMap::<&str, BTreeMap<i32, &mut Digest>>::new();
+    for ((held, _), digest) in excerpts.iter().zip(&mut digests) {
+        let of_topic = topics.entry(&held.replica.topic).or_default();
+        of_topic.insert(held.replica.partition, digest);
+    }
+    for (name, mut of_topic) in topics {
+        // All partitions in one pass, which decompresses their frames once.
+        let mut topic = contents.topics.get(name).cloned().unwrap_or_default();
+        topic.partitions.retain(|number, _| of_topic.contains_key(number));
+        let wanted = ClusterContents {
+            topics: [(name.to_owned(), topic)].into(),
+            ..ClusterContents::default()
+        };
+        let chosen = Chosen {
+            committed_only: true,
+            ..Chosen::all_of(name)
+        };
+        cat(backup, &wanted, &chosen, watch, &mut |partition, record| {
+            if let Some(digest) = of_topic.get_mut(&partition)
+                && digest.offsets.contains(&record.offset)
+            {
+                let headers = if record.headers.is_empty() {
+                    String::new()
+                } else {
+                    format!("{:?}", record.headers)
+                };
+                digest.add_record(record, headers.as_bytes(), false);
+            }
             Ok(true)
         })?;
-        Ok(digest)
-    };
-    excerpts.iter().map(digest).collect()
+    }
+    Ok(digests)
 }
 
 /// Passes the segments of an archive to the digests that want them.

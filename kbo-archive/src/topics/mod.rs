@@ -4,6 +4,7 @@
 //! [`ClusterContents`](kbo_core::topics::ClusterContents). Archives of earlier versions have no index, so they are read as a whole. [`cat()`] reads the records
 //! of a topic. Both get the archives from an [`Opened`] backup, whatever store holds it.
 
+mod ahead;
 mod blueprint;
 mod cat;
 mod decided;

@@ -172,12 +172,9 @@ fn read(segment: &'static [u8], times: Option<Range<i64>>, committed_only: bool)
         cancel: &|| false,
     };
     let chosen = Chosen {
-        topic: "orders".to_owned(),
-        partition: None,
-        offsets: 0..i64::MAX,
         times,
-        key: None,
         committed_only,
+        ..Chosen::all_of("orders")
     };
     let mut offsets = vec![];
     let mut take = |_: i32, record: &Record<'_>| {

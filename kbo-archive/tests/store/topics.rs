@@ -81,12 +81,8 @@ pub(crate) fn read(
 
 pub(crate) fn all_of(topic: &str) -> Chosen {
     Chosen {
-        topic: topic.to_owned(),
-        partition: None,
-        offsets: 0..i64::MAX,
-        times: None,
-        key: None,
         committed_only: true,
+        ..Chosen::all_of(topic)
     }
 }
 

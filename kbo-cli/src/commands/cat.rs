@@ -138,6 +138,7 @@ fn chosen(args: &CatArgs) -> Chosen {
         times,
         key: args.key.clone().map(String::into_bytes),
         committed_only: args.isolation == Isolation::ReadCommitted,
+        by_number: false,
     }
 }
 

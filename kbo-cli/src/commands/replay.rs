@@ -222,8 +222,8 @@ async fn target(context: &Reading<'_>, args: &ReplayArgs) -> Result<Target, Erro
             ambiguity.or(located.absent).map_or(Ok(located.config), Err)?
         }
     };
-    Target::of(
-        &open::kbo(config, context.global, &context.progress, cancel)
+    Target::of_unshared(
+        open::kbo(config, context.global, &context.progress, cancel)
             .open()
             .await?,
     )

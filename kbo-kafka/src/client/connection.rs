@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
@@ -26,6 +26,9 @@ use super::{messages, sasl};
 /// Maximum size of a response in bytes. This is Kafka's own default limit, and sufficient for more than a million
 /// partitions.
 const MAX_FRAME: u32 = 100 * 1024 * 1024;
+
+/// Up to this size, the announced length of a response gets its memory at once. Beyond it, the buffer grows with the data received.
+const TRUSTED: u32 = 16 << 20;
 
 const UNSUPPORTED_VERSION: i16 = 35;
 
@@ -252,7 +255,7 @@ impl Connection {
     }
 
     /// Sends a request and returns the body of the response.
-    pub(crate) fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> Result<Bytes, ClientError> {
         self.call_for(MAX_FRAME, version, request)
     }
 
@@ -262,7 +265,7 @@ impl Connection {
         most: u32,
         version: i16,
         request: &R,
-    ) -> Result<Vec<u8>, ClientError> {
+    ) -> Result<Bytes, ClientError> {
         let api = R::API;
         let frame = self.frame((api as i16, version), api.request_header_version(version), |message| {
             request.encode(message, version).map_err(|e| e.to_string())
@@ -271,7 +274,7 @@ impl Connection {
     }
 
     /// Like [`Self::call`], for the fields of a flexible request with this key and version.
-    pub(crate) fn call_encoded(&mut self, api: (i16, i16), fields: &[u8]) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn call_encoded(&mut self, api: (i16, i16), fields: &[u8]) -> Result<Bytes, ClientError> {
         let frame = self.frame(api, 2, |message| {
             // No tagged fields follow.
             message.extend_from_slice(&[fields, &[0]].concat());
@@ -281,7 +284,7 @@ impl Connection {
     }
 
     /// Sends a request in version 0 that the library only has from version 1 on, where a flag is added at its end.
-    pub(crate) fn call_without_flag<R: ApiRequest>(&mut self, request: &R) -> Result<Vec<u8>, ClientError> {
+    pub(crate) fn call_without_flag<R: ApiRequest>(&mut self, request: &R) -> Result<Bytes, ClientError> {
         let frame = self.frame((R::API as i16, 0), 1, |message| {
             let encoded = request.encode(message, 1).map_err(|e| e.to_string());
             encoded.map(|()| message.truncate(message.len() - 1))
@@ -289,7 +292,7 @@ impl Connection {
         self.exchange(MAX_FRAME, frame, false)
     }
 
-    fn exchange(&mut self, most: u32, mut frame: BytesMut, is_flexible: bool) -> Result<Vec<u8>, ClientError> {
+    fn exchange(&mut self, most: u32, mut frame: BytesMut, is_flexible: bool) -> Result<Bytes, ClientError> {
         let when = "after the request";
         let sent = self.stream.write_all(&frame).and_then(|()| self.stream.flush());
         // It contains a password or a token.
@@ -312,8 +315,7 @@ impl Connection {
                 "its answer is not a Kafka response: it claims to be {length} bytes long"
             )));
         }
-        // The buffer grows with the data received, not with the announced length.
-        let mut response = Vec::new();
+        let mut response = Vec::with_capacity(length.min(TRUSTED) as usize);
         let read = (&mut self.stream).take(u64::from(length)).read_to_end(&mut response);
         read.map_err(|e| ClientError::of_io(&e, "in the middle of its answer"))?;
         if response.len() < length as usize {
@@ -350,15 +352,14 @@ impl Connection {
     }
 
     /// Checks that the response belongs to the request, and removes its header.
-    fn body(&self, flexible: bool, mut response: Vec<u8>) -> Result<Vec<u8>, ClientError> {
+    fn body(&self, flexible: bool, response: Vec<u8>) -> Result<Bytes, ClientError> {
         let mut header = Reader::new(&response, flexible);
         if header.i32()? != self.correlation {
             return Err(ClientError::wrong("its answer belongs to another request"));
         }
         header.tags()?;
         let start = response.len() - header.left();
-        response.drain(..start);
-        Ok(response)
+        Ok(Bytes::from(response).slice(start..))
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) fn open(codec: Codec, content: &[u8]) -> io::Result<Box<dyn BufRead +
         Codec::None => Box::new(content),
         Codec::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(content))),
         Codec::Snappy => Box::new(BufReader::new(Snappy::new(content))),
-        Codec::Lz4 => Box::new(BufReader::new(FrameDecoder::new(content))),
+        Codec::Lz4 => Box::new(FrameDecoder::new(content)),
         Codec::Zstd => {
             let mut decoder = zstd::Decoder::with_buffer(content)?;
             decoder.window_log_max(WINDOW_LOG)?;

@@ -26,6 +26,7 @@ pub(crate) fn read_unsigned<E>(most: u32, mut next: impl FnMut() -> Result<u8, E
     Ok(None)
 }
 
+#[inline]
 fn put_unsigned(bytes: &mut Vec<u8>, mut rest: u64) {
     while rest > 0x7f {
         bytes.push(rest.to_le_bytes()[0] | 0x80);
@@ -34,13 +35,25 @@ fn put_unsigned(bytes: &mut Vec<u8>, mut rest: u64) {
     bytes.push(rest.to_le_bytes()[0]);
 }
 
+#[inline]
 pub fn put_signed(bytes: &mut Vec<u8>, number: i64) {
     put_unsigned(bytes, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }
 
+#[inline]
 fn put_field(bytes: &mut Vec<u8>, field: Option<&[u8]>) {
     put_signed(bytes, field.map_or(-1, |field| (field.len() as u64).cast_signed()));
     bytes.extend_from_slice(field.unwrap_or_default());
+}
+
+#[inline]
+fn signed_size(number: i64) -> usize {
+    (((number << 1) ^ (number >> 63)).cast_unsigned() | 1).ilog2() as usize / 7 + 1
+}
+
+#[inline]
+fn field_size(field: Option<&[u8]>) -> usize {
+    field.map_or(1, |field| signed_size((field.len() as u64).cast_signed()) + field.len())
 }
 
 pub(crate) fn unsigned(number: u64) -> Vec<u8> {
@@ -98,9 +111,8 @@ impl Origin {
 /// Collects records with consecutive offsets.
 #[derive(Default)]
 pub struct BatchBuilder {
-    content: Vec<u8>,
-    /// The record that is being added.
-    last: Vec<u8>,
+    /// Room for the header, and the records. It is empty before the first of them.
+    bytes: Vec<u8>,
     count: i32,
     /// The first time and the latest.
     times: Option<[i64; 2]>,
@@ -111,23 +123,27 @@ impl BatchBuilder {
     pub fn add(&mut self, record: &Record<'_>, most: usize) -> bool {
         let time = record.timestamp.unwrap_or(-1);
         let [first, latest] = self.times.unwrap_or([time; 2]);
-        self.last.clear();
+        let (since, offset) = (time.wrapping_sub(first), self.count.into());
         let headers = (record.headers.len() as u64).cast_signed();
-        put_content(
-            &mut self.last,
-            time.wrapping_sub(first),
-            self.count.into(),
-            [record.key, record.value],
-            headers,
-        );
-        for (name, value) in &record.headers {
-            put_field(&mut self.last, Some(name));
-            put_field(&mut self.last, *value);
-        }
-        if self.count > 0 && HEADER + self.content.len() + self.last.len() + 5 > most {
+        let of_header = |(name, value): &(&[u8], Option<&[u8]>)| field_size(Some(name)) + field_size(*value);
+        let size = 1
+            + signed_size(since)
+            + signed_size(offset)
+            + field_size(record.key)
+            + field_size(record.value)
+            + signed_size(headers)
+            + record.headers.iter().map(of_header).sum::<usize>();
+        if self.count == 0 {
+            self.bytes.resize(HEADER, 0);
+        } else if self.bytes.len() + size + 5 > most {
             return false;
         }
-        put_field(&mut self.content, Some(&self.last));
+        put_signed(&mut self.bytes, (size as u64).cast_signed());
+        put_content(&mut self.bytes, since, offset, [record.key, record.value], headers);
+        for (name, value) in &record.headers {
+            put_field(&mut self.bytes, Some(name));
+            put_field(&mut self.bytes, *value);
+        }
         (self.count, self.times) = (self.count + 1, Some([first, latest.max(time)]));
         true
     }
@@ -150,8 +166,10 @@ impl BatchBuilder {
         } else {
             Compression::fast()
         };
-        let content = compressed_with(attributes, effort, &mut |output| output.write_all(&self.content))?;
-        Ok(Self { content, ..self }.sealed(offset, -1, attributes, origin))
+        let records = self.bytes.get(HEADER..).unwrap_or_default();
+        let content = compressed_with(attributes, effort, &mut |output| output.write_all(records))?;
+        let bytes = [&[0; HEADER][..], &content].concat();
+        Ok(Self { bytes, ..self }.sealed(offset, -1, attributes, origin))
     }
 
     /// The same as the first leader of a partition would store it. With `is_append_time`, all its records get the latest time.
@@ -166,8 +184,10 @@ impl BatchBuilder {
 
     fn sealed(self, offset: i64, leader_epoch: i32, attributes: i16, origin: Origin) -> Vec<u8> {
         let [first, latest] = self.times.unwrap_or([-1; 2]);
-        let length = i32::try_from(HEADER - 12 + self.content.len()).unwrap_or(i32::MAX);
-        let mut bytes = [
+        let mut bytes = self.bytes;
+        bytes.resize(bytes.len().max(HEADER), 0);
+        let length = i32::try_from(bytes.len() - 12).unwrap_or(i32::MAX);
+        let header = [
             &offset.to_be_bytes()[..],
             &length.to_be_bytes(),
             &leader_epoch.to_be_bytes(),
@@ -180,9 +200,9 @@ impl BatchBuilder {
             &origin.epoch.to_be_bytes(),
             &origin.sequence.to_be_bytes(),
             &self.count.to_be_bytes(),
-            &self.content,
         ]
         .concat();
+        bytes[..HEADER].copy_from_slice(&header);
         let sum = crc32c::crc32c(&bytes[21..]);
         bytes[17..21].copy_from_slice(&sum.to_be_bytes());
         bytes

@@ -1,5 +1,6 @@
 //! Reads the records of a batch, and messages of magic 0 and 1.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, Read};
 
 use kbo_core::topics::Codec;
@@ -41,7 +42,10 @@ impl<'a> Entry<'a> {
     ///
     /// # Errors
     /// Fails if they are too many.
-    pub fn decode(&self) -> Result<Record<'a>, Error> {
+    pub fn decode(&self) -> Result<Cow<'_, Record<'a>>, Error> {
+        if self.header_count == 0 {
+            return Ok(Cow::Borrowed(&self.record));
+        }
         let (offset, count) = (self.record.offset, self.header_count);
         if count > MOST_HEADERS {
             return Err(Error::State {
@@ -56,9 +60,10 @@ impl<'a> Entry<'a> {
         let mut record = self.record.clone();
         self.each_header(|name, value| record.headers.push((name, value)))
             .map_err(|why| Error::Damaged(format!("the record at offset {offset} cannot be read: {why}")))?;
-        Ok(record)
+        Ok(Cow::Owned(record))
     }
 
+    #[inline]
     fn each_header(&self, mut each: impl FnMut(&'a [u8], Option<&'a [u8]>)) -> Result<(), Malformed> {
         let mut r = Reader(self.headers);
         for _ in 0..self.header_count {
@@ -124,25 +129,41 @@ pub fn records_of(segment: &[u8], each: &mut dyn FnMut(&Record<'_>)) -> Result<(
 
 fn of_batch(header: &Header, content: &[u8], each: &mut Each<'_>) -> Result<(), Failure> {
     let mut input = codec::open(codec_of(header.attributes)?, content)?;
-    let mut bytes = vec![];
-    for _ in 0..header.count {
-        let (length, mut used) = (length(&mut input)? as usize, 0);
-        // Most records lie in the buffer as a whole, and need no copy.
-        let record = if input.fill_buf()?.len() >= length {
-            used = length;
-            &input.fill_buf()?[..length]
-        } else {
-            gather(&mut input, length, &mut bytes)?;
-            &bytes
-        };
+    let mut take = |record: &[u8]| {
         let mut entry = parse(header, record)?;
         if header.attributes & LOG_APPEND_TIME != 0 {
             entry.record.timestamp = time(header.max_timestamp);
         }
-        each(&entry).map_err(Failure::Taking)?;
+        each(&entry).map_err(Failure::Taking)
+    };
+    let (mut left, mut bytes) = (header.count, vec![]);
+    while left > 0 {
+        // Most records lie in the buffer as a whole, and need no copy.
+        let buffer = input.fill_buf()?;
+        let mut rest = buffer;
+        while left > 0
+            && let Some((record, behind)) = first_record(rest)
+        {
+            take(record)?;
+            (left, rest) = (left - 1, behind);
+        }
+        let used = buffer.len() - rest.len();
         input.consume(used);
+        if used == 0 {
+            let length = length(&mut input)? as usize;
+            gather(&mut input, length, &mut bytes)?;
+            take(&bytes)?;
+            left -= 1;
+        }
     }
     Ok(())
+}
+
+/// The first record and what follows it; `None` if it is cut off or damaged.
+#[inline]
+fn first_record(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let number = read_unsigned(5, || bytes.split_off_first().copied().ok_or(())).ok()??;
+    bytes.split_at_checked(usize::try_from(number >> 1).ok().filter(|_| number & 1 == 0)?)
 }
 
 fn gather(input: &mut dyn BufRead, length: usize, bytes: &mut Vec<u8>) -> Result<(), Failure> {
@@ -181,6 +202,7 @@ fn length(input: &mut dyn BufRead) -> Result<u64, Failure> {
     }
 }
 
+#[inline]
 fn parse<'a>(header: &Header, bytes: &'a [u8]) -> Result<Entry<'a>, Malformed> {
     let mut r = Reader(bytes);
     r.i8()?;
@@ -204,6 +226,7 @@ fn parse<'a>(header: &Header, bytes: &'a [u8]) -> Result<Entry<'a>, Malformed> {
     Ok(entry)
 }
 
+#[inline]
 fn bytes_or_null<'a>(r: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
     match usize::try_from(r.signed()?) {
         Ok(length) => r.take(length).map(Some),

@@ -102,10 +102,10 @@ pub fn compressed(attributes: i16, fill: &mut dyn FnMut(&mut dyn Write) -> io::R
     compressed_with(attributes, flate2::Compression::best(), fill)
 }
 
-/// The same with this level for gzip.
+/// The same with this level for gzip. If it is the fast one, so is that of zstd.
 pub(super) fn compressed_with(
     attributes: i16,
-    gzip: flate2::Compression,
+    effort: flate2::Compression,
     fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<Vec<u8>> {
     match Codec::of(attributes & CODEC) {
@@ -114,7 +114,7 @@ pub(super) fn compressed_with(
             fill(&mut bytes).map(|()| bytes)
         }
         Some(Codec::Gzip) => {
-            let mut encoder = GzEncoder::new(vec![], gzip);
+            let mut encoder = GzEncoder::new(vec![], effort);
             fill(&mut encoder).and_then(|()| encoder.finish())
         }
         Some(Codec::Snappy) => {
@@ -126,7 +126,9 @@ pub(super) fn compressed_with(
             fill(&mut encoder).and_then(|()| Ok(encoder.finish()?))
         }
         Some(Codec::Zstd) => {
-            let mut encoder = zstd::Encoder::new(vec![], 0)?;
+            let is_fast = effort == flate2::Compression::fast();
+            let level = if is_fast { 1 } else { zstd::DEFAULT_COMPRESSION_LEVEL };
+            let mut encoder = zstd::Encoder::new(vec![], level)?;
             fill(&mut encoder).and_then(|()| encoder.finish())
         }
     }

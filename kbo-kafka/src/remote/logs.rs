@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 
-use super::{ClientError, Remote};
+use super::{ClientError, LiveTopic, Remote};
 use crate::client::admin::{DEBUGGER, Fetch};
 
 /// One end of a partition, with its number in a ListOffsets request.
@@ -53,7 +54,7 @@ impl Remote {
     ///
     /// # Errors
     /// Fails if Kafka refuses, or has no such batch within two minutes.
-    pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
+    pub fn fetch(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Bytes, i64), NodeError> {
         self.retried(&format!("read {topic}-{partition} at offset {offset}"), || {
             self.batches_at(topic, partition, offset, bytes)
         })
@@ -63,7 +64,7 @@ impl Remote {
     ///
     /// # Errors
     /// Fails if Kafka refuses, or does not serve such a batch now.
-    pub fn fetch_now(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), NodeError> {
+    pub fn fetch_now(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Bytes, i64), NodeError> {
         self.batches_at(topic, partition, offset, bytes)
             .map_err(|error| match error {
                 ClientError::NotYet(why) => NodeError::new(NodeErrorKind::State, why),
@@ -71,9 +72,30 @@ impl Remote {
             })
     }
 
-    fn batches_at(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Vec<u8>, i64), ClientError> {
-        let leader = self.known(topic)?.leaders.remove(&partition);
-        self.client.ask_at(leader.as_slice(), |broker| {
+    fn batches_at(&self, topic: &str, partition: i32, offset: i64, bytes: i32) -> Result<(Bytes, i64), ClientError> {
+        let leader_in = |live: &LiveTopic| live.leaders.get(&partition).cloned();
+        let read = |leader: &Option<String>| self.batches_of(leader.as_slice(), (topic, partition), offset, bytes);
+        let former = self.fetched.lock().get(topic).map(leader_in);
+        let failure = match former.as_ref().map(read) {
+            Some(Ok(batches)) => return Ok(batches),
+            failure => failure,
+        };
+        let live = self.known(topic)?;
+        let leader = leader_in(&live);
+        self.fetched.lock().insert(topic.to_owned(), live);
+        failure
+            .filter(|_| former.as_ref() == Some(&leader))
+            .unwrap_or_else(|| read(&leader))
+    }
+
+    fn batches_of(
+        &self,
+        leader: &[String],
+        (topic, partition): (&str, i32),
+        offset: i64,
+        bytes: i32,
+    ) -> Result<(Bytes, i64), ClientError> {
+        self.client.ask_at(leader, |broker| {
             let fetch = Fetch {
                 offset,
                 bytes,

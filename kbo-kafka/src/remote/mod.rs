@@ -20,6 +20,7 @@ use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
 use kbo_core::run::cancel::Cancel;
 pub use logs::Edge;
+use parking_lot::Mutex;
 pub use producer::{Delivery, Producer};
 pub use reader::{Answer, ClusterReader, Groups, Listed, Part, ReadSoFar};
 pub use topics::{NewTopic, Settings};
@@ -38,6 +39,8 @@ const REPLAY_ACLS: &str =
 pub struct Remote {
     client: Arc<Client>,
     cancel: Cancel,
+    /// The topics as the last fetches found them. One with many partitions costs more to describe than a partition to read.
+    fetched: Arc<Mutex<BTreeMap<String, LiveTopic>>>,
 }
 
 /// A topic of a running cluster.
@@ -62,7 +65,11 @@ impl Remote {
 
     fn enter_for(acls: &'static str, endpoint: ClientEndpoint, cancel: Cancel) -> Result<Self, NodeError> {
         let client = Arc::new(Client::enter(endpoint, acls)?);
-        Ok(Self { client, cancel })
+        Ok(Self {
+            client,
+            cancel,
+            fetched: Arc::default(),
+        })
     }
 
     /// The id of the cluster.

@@ -32,6 +32,8 @@ pub struct Producer {
     /// Bytes of a batch before compression, unless a single record is larger.
     most: usize,
     lanes: Vec<Lane>,
+    /// The lane of each partition: that which had the least to do at its first record.
+    assigned: BTreeMap<i32, usize>,
     deliveries: Receiver<Delivery>,
     has_ended: Arc<AtomicBool>,
 }
@@ -103,6 +105,7 @@ impl Remote {
             lanes: lanes
                 .collect::<io::Result<_>>()
                 .map_err(|error| NodeError::new(NodeErrorKind::Io, format!("cannot start a thread: {error}")))?,
+            assigned: BTreeMap::new(),
             deliveries,
             has_ended: writer.has_ended,
         })
@@ -121,7 +124,10 @@ impl Producer {
                 "the name of a header is not UTF-8, which Kafka requires",
             ));
         }
-        let lane = &mut self.lanes[lane_of(partition)];
+        let load = |at: &usize| (self.lanes[*at].under_way, self.lanes[*at].open.len());
+        let idlest = || (0..THREADS).min_by_key(load).unwrap_or(0);
+        let at = *self.assigned.entry(partition).or_insert_with(idlest);
+        let lane = &mut self.lanes[at];
         let (since, batch) = lane
             .open
             .entry(partition)
@@ -139,7 +145,7 @@ impl Producer {
     pub fn deliveries(&mut self) -> Vec<Delivery> {
         let deliveries = Vec::from_iter(self.deliveries.try_iter());
         for delivery in &deliveries {
-            self.lanes[lane_of(delivery.partition)].under_way -= 1;
+            self.lanes[self.assigned[&delivery.partition]].under_way -= 1;
         }
         let now = Instant::now();
         for lane in self.lanes.iter_mut().filter(|lane| lane.under_way == 0) {
@@ -157,10 +163,6 @@ impl Drop for Producer {
     fn drop(&mut self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
-}
-
-fn lane_of(partition: i32) -> usize {
-    partition.unsigned_abs() as usize % THREADS
 }
 
 impl Lane {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kbo_core::ports::endpoints::ClientEndpoint;
 use kbo_core::ports::node::{NodeError, NodeErrorKind};
 use kbo_core::ports::topics::PartitionName;
@@ -70,7 +71,7 @@ pub struct ReadSoFar {
 pub enum Answer {
     Batches {
         /// The last one may be cut off. There are none only if the offset is the end, or if the log is proven to end in a gap.
-        bytes: Vec<u8>,
+        bytes: Bytes,
         /// The producer and the first offset of the aborted transactions among them. They are known only for a compacted log, and only
         /// before its first open transaction.
         aborted: Option<Vec<(i64, i64)>>,

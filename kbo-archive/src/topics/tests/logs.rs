@@ -146,6 +146,25 @@ fn deleted_records_are_not_counted_and_their_time_is_not_the_first() {
 }
 
 #[test]
+fn partitions_come_by_their_numbers_from_an_archive_that_has_them_by_name() {
+    let folders = ["0/t-0", "0/t-1", "0/t-10", "0/t-11", "0/t-2", "2/t-4", "10/t-3"];
+    let add = |backup: LogDir, folder| backup.segment(folder, 0, &[values(0, 0, "a")]);
+    let backup = folders.into_iter().fold(LogDir::empty(), add);
+    let order = |by_number| {
+        let (mut order, mut chosen) = (vec![], Chosen::all_of("t"));
+        chosen.by_number = by_number;
+        let mut take = |partition, _: &kbo_kafka::files::records::Record<'_>| {
+            order.push(partition);
+            Ok(true)
+        };
+        cat(&backup, &backup.picture(), &chosen, &WATCH, &mut take).unwrap();
+        order
+    };
+    assert_eq!(order(false), [0, 1, 10, 11, 2, 4, 3]);
+    assert_eq!(order(true), [0, 1, 2, 3, 4, 10, 11]);
+}
+
+#[test]
 fn a_digest_depends_on_records_and_markers_but_not_on_epochs_or_other_offsets() {
     let of = |batches: &[Vec<u8>]| {
         let backup = LogDir::empty().segment("t-0", 0, batches);
@@ -175,12 +194,9 @@ fn a_record_with_too_many_headers_is_refused_only_by_those_who_need_them() {
     let backup = LogDir::empty().segment("t-0", 0, &[log]);
     let headers = |from| {
         let chosen = Chosen {
-            topic: "t".to_owned(),
-            partition: None,
             offsets: from..i64::MAX,
-            times: None,
-            key: None,
             committed_only: true,
+            ..Chosen::all_of("t")
         };
         let mut count = 0;
         let read = cat(&backup, &backup.picture(), &chosen, &WATCH, &mut |_, record| {

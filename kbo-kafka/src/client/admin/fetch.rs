@@ -1,11 +1,13 @@
 //! Reads record batches from a broker.
 
-use kafka_protocol::messages::FetchRequest;
+use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, FetchRequest};
 use kbo_core::ports::topics::PartitionName;
 
 use super::{Broker, partitions, since, topic_name};
-use crate::client::connection::ClientError;
+use crate::client::connection::{ClientError, common};
+use crate::client::wire::Reader;
 
 /// What to read of a partition.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +31,7 @@ pub struct Fetched {
     /// Producer and first offset of the aborted transactions in `batches`.
     pub aborted: Vec<(i64, i64)>,
     /// Record batches. The first is whole, the last may be cut off.
-    pub batches: Vec<u8>,
+    pub batches: Bytes,
 }
 
 impl Broker {
@@ -56,25 +58,26 @@ impl Broker {
         let request = FetchRequest::default()
             .with_max_wait_ms(10_000)
             .with_isolation_level(fetch.read_committed.into());
-        let (code, mut fetched) = self.call(&request.with_topics(vec![asked]), |r, version| {
-            let (code, _session) = since(version >= 7, r, |r| Ok((r.i16()?, r.i32()?)))?;
-            let fetched = partitions(r, |r| {
-                let (code, end, last_stable, start) = (r.i16()?, r.i64()?, r.i64()?, r.i64()?);
-                let aborted = r.list(|r| Ok((r.i64()?, r.i64()?)))?;
-                let _preferred = since(version >= 11, r, |r| r.i32())?;
-                let batches = r.bytes()?.to_vec();
-                Ok((
-                    code,
-                    Fetched {
-                        start,
-                        end,
-                        last_stable,
-                        aborted,
-                        batches,
-                    },
-                ))
-            })?;
-            Ok((code, fetched))
+        let version = common::<FetchRequest>(&self.apis)?;
+        let body = self.connection.call(version, &request.with_topics(vec![asked]))?;
+        let r = &mut Reader::new(&body, ApiKey::Fetch.response_header_version(version) > 0);
+        let _throttling = r.i32()?;
+        let (code, _session) = since(version >= 7, r, |r| Ok((r.i16()?, r.i32()?)))?;
+        let mut fetched = partitions(r, |r| {
+            let (code, end, last_stable, start) = (r.i16()?, r.i64()?, r.i64()?, r.i64()?);
+            let aborted = r.list(|r| Ok((r.i64()?, r.i64()?)))?;
+            let _preferred = since(version >= 11, r, |r| r.i32())?;
+            let batches = body.slice_ref(r.bytes()?);
+            Ok((
+                code,
+                Fetched {
+                    start,
+                    end,
+                    last_stable,
+                    aborted,
+                    batches,
+                },
+            ))
         })?;
         self.check("Fetch", code, "")?;
         fetched

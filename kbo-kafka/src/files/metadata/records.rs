@@ -19,6 +19,7 @@ pub struct Malformed(pub &'static str);
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub fn take(&mut self, n: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.0.split_at_checked(n).ok_or(Malformed("it ends too early"))?;
         self.0 = rest;
@@ -51,11 +52,13 @@ impl<'a> Reader<'a> {
         self.array()
     }
 
+    #[inline]
     fn unsigned(&mut self) -> Result<u64, Malformed> {
         read_unsigned(10, || Ok(self.take(1)?[0]))?.ok_or(Malformed("a number is too long"))
     }
 
     /// ZigZag-encoded, as in record batches.
+    #[inline]
     pub fn signed(&mut self) -> Result<i64, Malformed> {
         let value = self.unsigned()?;
         Ok((value >> 1).cast_signed() ^ -((value & 1).cast_signed()))

@@ -136,11 +136,16 @@ impl Replayer<'_> {
     /// The partitions of the backup that are replayed, divided among the readers.
     fn shares(&self) -> Vec<Vec<i32>> {
         let partitions = self.topic.partitions.keys().copied();
-        let partitions: Vec<i32> = partitions.filter(|number| self.replay.reads(*number)).collect();
+        let mut partitions = Vec::from_iter(partitions.filter(|number| self.replay.reads(*number)));
         // If several of them go into one, their order must be the same in each run.
-        let readers = self.replay.partitions.map_or(READERS, |_| 1).min(partitions.len());
-        let share = |first| partitions.iter().copied().skip(first).step_by(readers).collect();
-        (0..readers).map(share).collect()
+        if self.replay.partitions.is_some() {
+            return vec![partitions];
+        }
+        // A reader decompresses much of what lies between its partitions, so each gets neighbours.
+        let held = |number: &i32| self.topic.partitions[number].held.as_ref();
+        partitions.sort_by_key(|number| held(number).map(|held| (&held.source, &held.replica.folder)));
+        let shares = partitions.chunks(partitions.len().div_ceil(READERS).max(1));
+        shares.map(<[i32]>::to_vec).collect()
     }
 
     /// Sends the chosen records of these partitions. A failure is noted in `sending`.
@@ -166,10 +171,7 @@ impl Replayer<'_> {
             progress: &|_, _| {},
             cancel: &has_ended,
         };
-        let chosen = self.replay.chosen();
-        // Stores differ in the order of partitions, so those that go into one are read one by one.
-        let mut passes = share.chunks(self.replay.partitions.map_or(share.len(), |_| 1));
-        let read = passes.try_for_each(|some| cat(self.backup, &self.only(some), &chosen, &watch, &mut take));
+        let read = cat(self.backup, &self.only(share), &self.replay.chosen(), &watch, &mut take);
         sending.lock().attempt(|_| Ok(read?));
         times
     }

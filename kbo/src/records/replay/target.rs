@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use kbo_core::restore::hold::Hold;
 use kbo_core::run::cancel::Cancel;
@@ -42,6 +43,22 @@ impl Target {
             file: ClientFile::default(),
             home: Some((cluster.clone(), Handle::current())),
         })
+    }
+
+    /// The same for a cluster that nothing else uses. Its agents leave at once: Docker syncs its disk when it removes their containers,
+    /// which after a replay would take as long as the broker needs to write the records.
+    ///
+    /// # Errors
+    /// As for [`Self::of`].
+    #[doc(hidden)]
+    pub async fn of_unshared(cluster: Cluster) -> Result<Self, Error> {
+        let target = Self::of(&cluster).await?;
+        for node in cluster.nodes().values() {
+            let node = Arc::clone(node);
+            // They hold no lease, so a failure leaves nothing behind.
+            tokio::spawn(async move { node.release().await });
+        }
+        Ok(target)
     }
 
     /// The cluster at these addresses (`host:port`), or without any at those in `properties`. That is a client's file with the settings

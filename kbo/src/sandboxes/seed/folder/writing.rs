@@ -8,6 +8,7 @@ use kbo_archive::topics::{Chosen, Watch, cat};
 use kbo_core::text::{counted, some_of};
 use kbo_core::topics::{ClusterContents, Committed, Topic, is_internal};
 use kbo_disk::error::At;
+use kbo_kafka::files::records::Record;
 use kbo_kafka::remote::Settings;
 use kbo_kafka::settings::portable;
 use kbo_schemas::{Decoder, LineWriter, Schemas, file_names};
@@ -124,38 +125,27 @@ impl Contents {
         for ((name, topic), file) in self.picture.topics.iter().zip(file_names(&wanted)) {
             let (mut output, path) = (None, Path::new(&file));
             lines.begin_topic(name, false);
-            // Only a capture has its partitions in the order of their numbers.
-            let filled = topic.replicas().filter(|replica| replica.start < replica.end);
-            let mut passes = Vec::from_iter(filled.map(|replica| Some(replica.partition)));
-            if self.backup.manifest().is_capture() && !passes.is_empty() {
-                passes = vec![None];
-            }
-            for partition in passes {
-                let chosen = Chosen {
-                    partition,
-                    committed_only: true,
-                    ..Chosen::all_of(name)
+            let chosen = Chosen {
+                committed_only: true,
+                by_number: true,
+                ..Chosen::all_of(name)
+            };
+            let mut take = |partition, record: &Record<'_>| {
+                let output = match &mut output {
+                    Some(output) => output,
+                    None => output.insert(BufWriter::with_capacity(
+                        1 << 18,
+                        staging.create(&file).at("create", path)?,
+                    )),
                 };
-                cat(
-                    &*self.backup,
-                    &self.picture,
-                    &chosen,
-                    watch,
-                    &mut |partition, record| {
-                        let output = match &mut output {
-                            Some(output) => output,
-                            None => output.insert(BufWriter::with_capacity(
-                                1 << 18,
-                                staging.create(&file).at("create", path)?,
-                            )),
-                        };
-                        line.clear();
-                        lines.write(&mut line, partition, record);
-                        line.push(b'\n');
-                        unpacked.records += 1;
-                        output.write_all(&line).at("write", path).map(|()| true)
-                    },
-                )?;
+                line.clear();
+                lines.write(&mut line, partition, record);
+                line.push(b'\n');
+                unpacked.records += 1;
+                output.write_all(&line).at("write", path).map(|()| true)
+            };
+            if topic.replicas().any(|replica| replica.start < replica.end) {
+                cat(&*self.backup, &self.picture, &chosen, watch, &mut take)?;
             }
             if let Some(mut output) = output {
                 output.flush().at("write", path)?;
