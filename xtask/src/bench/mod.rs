@@ -113,12 +113,14 @@ enum Only {
         tests: u32,
     },
     /// Measure backup, cat, capture, diff and replay of one topic, each beside the plain tool for its job
-    Commands {
+    Commands(Rounds),
+    /// Measure the same with other sizes, records, codecs and numbers of partitions
+    Inputs {
         #[command(flatten)]
         rounds: Rounds,
-        /// Size of the records
-        #[arg(long, default_value_t = 1000)]
-        megabytes: u32,
+        /// Only inputs whose names contain one of these; nothing is recorded
+        #[arg(long, num_args = 1.., value_name = "SUBSTRING")]
+        only: Vec<String>,
     },
     /// Measure a branch with 500 schemas beside one without, `kbo cat --decode` beside confluent-kafka, and packing a folder beside kcat
     Schemas {
@@ -161,12 +163,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 schemas::measure(table, *megabytes, rounds.pairs.get())
             });
         }
-        Some(Only::Commands { rounds, megabytes }) => {
-            let measured = record("bench commands", |table| {
-                commands::measure(table, *megabytes, rounds.pairs.get())
-            });
-            return measured.map(|()| ExitCode::SUCCESS);
-        }
+        Some(Only::Commands(rounds)) => return commands::usual(rounds.pairs.get()),
+        Some(Only::Inputs { rounds, only }) => return commands::others(rounds.pairs.get(), only),
         None => {}
     }
     let (first_gb, last_gb) = args.gb.first().zip(args.gb.last()).context("--gb needs a number")?;
