@@ -1,16 +1,28 @@
 //! The Kafka image and its jars. They are built from Debian and Maven packages, and kept in the cache.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::shell::Cmd;
-use super::{classes, engine, paths};
+use super::{classes, engine, paths, toolchains};
 
 /// For mmdebstrap: the host's way to the packages serves the images too.
 const APT_SETTINGS: &str = "--aptopt=/etc/apt/apt.conf.d/host";
+
+/// Lets busybox stand in for each of Debian's basic tools that it has. Apache's image has bash and procps beside it.
+const USE_BUSYBOX: &str =
+    "for tool in $(dpkg -L coreutils dash diffutils findutils grep gzip hostname sed tar | grep bin/) /usr/bin/awk; do
+  if busybox --list | busybox grep -qxF -- \"${tool##*/}\"; then busybox ln -sf /bin/busybox \"$tool\"; fi
+done";
+
+/// The version of Java that LAB_JAVA asks for, in place of Debian's.
+fn other_java() -> Option<String> {
+    std::env::var("LAB_JAVA").ok().filter(|version| !version.is_empty())
+}
 
 /// Returns the name of the image, which is the same in all engines of the lab.
 pub(super) fn tag(version: &str) -> String {
@@ -20,7 +32,8 @@ pub(super) fn tag(version: &str) -> String {
 /// Returns the image as an archive for `docker load`. Creates it on first use.
 pub(super) fn archive(version: &str) -> Result<PathBuf> {
     let cache = paths::cache_dir()?;
-    let archive = cache.join(format!("kafka-{version}.image.tar"));
+    let java = other_java().map(|java| format!("-java{java}")).unwrap_or_default();
+    let archive = cache.join(format!("kafka-{version}{java}.image.tar"));
     if archive.exists() {
         return Ok(archive);
     }
@@ -124,7 +137,7 @@ fn one_log_binding(libs: &Path) -> Result<()> {
 
 /// Builds the image without an engine. It has two layers: a Debian with Java, and Kafka's jars.
 fn build(version: &str, cache: &Path, to: &Path) -> Result<()> {
-    let base = base_layer(cache)?;
+    let base = base_layer(cache, other_java().as_deref())?;
     let work = cache.join("image.new");
     remove(&work)?;
     fs::create_dir_all(work.join("layer/opt/kafka"))?;
@@ -200,27 +213,34 @@ fn class_archive(base: &Path, work: &Path) -> Result<()> {
 
 /// Returns the base system as an archive. Creates it on first use.
 pub(super) fn debian() -> Result<PathBuf> {
-    base_layer(&paths::cache_dir()?)
+    base_layer(&paths::cache_dir()?, None)
 }
 
-/// Returns the layer with a small Debian and a Java runtime, which all versions of Kafka share.
-fn base_layer(cache: &Path) -> Result<PathBuf> {
-    let layer = cache.join("base.tar");
+/// Returns the layer with a small Debian and a Java runtime, which all versions of Kafka share. With another Java than Debian's, it also
+/// has busybox's tools, as the published image has.
+fn base_layer(cache: &Path, java: Option<&str>) -> Result<PathBuf> {
+    let layer = cache.join(java.map_or("base.tar".to_owned(), |java| format!("base-java{java}.tar")));
     if layer.exists() {
         return Ok(layer);
     }
     let root = cache.join("rootfs.new");
     remove(&root)?;
-    crate::say("lab: installing a Debian with Java 17");
+    crate::say(&format!("lab: installing a Debian with Java {}", java.unwrap_or("17")));
+    let packages = java.map_or("openjdk-17-jre-headless", |_| "busybox");
     Cmd::new("mmdebstrap")
         .args([
             APT_SETTINGS,
             "--variant=minbase",
-            "--include=openjdk-17-jre-headless,procps",
+            &format!("--include={packages},procps"),
             "bookworm",
         ])
         .arg(&root)
         .run()?;
+    if let Some(java) = java {
+        toolchains::create(&root.join("opt/java"), &[&format!("openjdk={java}")])?;
+        symlink("/opt/java/lib/jvm/bin/java", root.join("usr/bin/java"))?;
+        Cmd::new("chroot").arg(&root).args(["bash", "-ec", USE_BUSYBOX]).run()?;
+    }
     for ballast in [
         "usr/share/doc",
         "usr/share/man",

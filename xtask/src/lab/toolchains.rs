@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -13,10 +13,6 @@ const PACKAGES: [&str; 5] = ["python=3.15", "pip", "openjdk=25", "maven", "nodej
 
 /// Installs them on first use, and returns the folder of their programs.
 pub(crate) fn toolchains() -> Result<PathBuf> {
-    Lack::unless(
-        packages::present("micromamba"),
-        "it needs micromamba in PATH, which gets Python, Java and Node from conda-forge",
-    )?;
     let _installing = paths::lock()?;
     let prefix = paths::cache_dir()?.join(PACKAGES.join("_").replace('=', "-"));
     let authorities = prefix.join("lib/jvm/lib/security/cacerts");
@@ -24,14 +20,23 @@ pub(crate) fn toolchains() -> Result<PathBuf> {
         return Ok(prefix.join("bin"));
     }
     crate::say("lab: installing Python, Java and Node from conda-forge");
-    Cmd::new("micromamba")
-        .args(["create", "--quiet", "--yes", "--channel=conda-forge"])
-        .args(["--root-prefix=/var/lab/mamba", "--prefix"])
-        .arg(&prefix)
-        .args(PACKAGES)
-        .run()?;
+    create(&prefix, &PACKAGES)?;
     // Maven has to trust what the host trusts. The link comes last, so it also shows that all is installed.
     fs::remove_file(&authorities)?;
     symlink("/etc/ssl/certs/java/cacerts", authorities)?;
     Ok(prefix.join("bin"))
+}
+
+/// Installs packages into a new folder.
+pub(super) fn create(prefix: &Path, packages: &[&str]) -> Result<()> {
+    Lack::unless(
+        packages::present("micromamba"),
+        "it needs micromamba in PATH, which gets Python, Java and Node from conda-forge",
+    )?;
+    Cmd::new("micromamba")
+        .args(["create", "--quiet", "--yes", "--channel=conda-forge"])
+        .args(["--root-prefix=/var/lab/mamba", "--prefix"])
+        .arg(prefix)
+        .args(packages)
+        .run()
 }

@@ -85,12 +85,16 @@ fn warns(started: &Ran, words: &[&str]) -> Result<()> {
 fn frees_deleted_topics(scene: &Scene, run: &mut dyn FnMut(&str) -> Result<()>) -> Result<()> {
     let host = hosts_of_branches(&scene.node.name)?.concat();
     // A file that is removed keeps its space as long as Kafka has it open.
-    let large = r"find -L /branches $(find /proc/$(pgrep java)/fd -lname '/branches/*') -type f -printf '%k\n'; true";
+    let large =
+        "open=$(for fd in /proc/$(pgrep java)/fd/*; do case $(readlink $fd) in /branches/*) echo $fd; esac; done)
+        find -L /branches $open -type f -exec stat -Lc %b {} +; true";
     let has_large_file = || -> Result<bool> {
         let sizes = scene
             .node
             .docker(&["exec", "--user=65534:0", &host, "sh", "-c", large])?;
-        Ok(sizes.lines().any(|kib| kib.parse().is_ok_and(|kib: u64| kib > 2048)))
+        Ok(sizes
+            .lines()
+            .any(|blocks| blocks.parse().is_ok_and(|blocks: u64| 512 * blocks > 2 << 20)))
     };
     run("produce --topic orders --records 4000 --size 2000")?;
     ensure!(has_large_file()?, "the records are not on the disk");
