@@ -106,8 +106,6 @@ pub(crate) struct Bulk {
     pending: Vec<u8>,
     is_terminal: bool,
     flushed: Option<Instant>,
-    /// Lines since then.
-    lines: u64,
 }
 
 impl Bulk {
@@ -121,7 +119,6 @@ impl Bulk {
             pending: vec![],
             is_terminal: std::io::stdout().is_terminal(),
             flushed: None,
-            lines: 0,
         }
     }
 
@@ -132,10 +129,8 @@ impl Bulk {
             return Ok(());
         }
         self.write_all(b"\n")?;
-        self.lines += 1;
-        // A search with few matches should show each at once. The clock costs more than a line, so a flood seldom looks at it.
-        if (self.lines < 16 || self.lines.is_power_of_two()) && self.flushed.is_none_or(|at| at.elapsed() >= Self::SOON)
-        {
+        // A search with few matches should show each at once.
+        if self.flushed.is_none_or(|at| at.elapsed() >= Self::SOON) {
             self.flush()?;
         }
         Ok(())
@@ -158,7 +153,6 @@ impl Write for Bulk {
         let mut stdout = std::io::stdout().lock();
         let written = stdout.write_all(&self.pending).and_then(|()| stdout.flush());
         self.pending.clear();
-        self.lines = 0;
         self.flushed = Some(Instant::now());
         written
     }

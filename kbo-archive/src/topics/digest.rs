@@ -158,6 +158,12 @@ pub fn committed_digests(
         // All partitions in one pass, which decompresses their frames once.
         let mut topic = contents.topics.get(name).cloned().unwrap_or_default();
         topic.partitions.retain(|number, _| of_topic.contains_key(number));
+        for (number, partition) in &mut topic.partitions {
+            if let Some(Held { replica, .. }) = &mut partition.held {
+                let offsets = &of_topic[number].offsets;
+                (replica.start, replica.end) = (replica.start.max(offsets.start), replica.end.min(offsets.end));
+            }
+        }
         let wanted = ClusterContents {
             topics: [(name.to_owned(), topic)].into(),
             ..ClusterContents::default()
@@ -167,9 +173,7 @@ pub fn committed_digests(
             ..Chosen::all_of(name)
         };
         cat(backup, &wanted, &chosen, watch, &mut |partition, record| {
-            if let Some(digest) = of_topic.get_mut(&partition)
-                && digest.offsets.contains(&record.offset)
-            {
+            if let Some(digest) = of_topic.get_mut(&partition) {
                 let headers = if record.headers.is_empty() {
                     String::new()
                 } else {

@@ -51,6 +51,8 @@ pub struct Delivery {
 struct Lane {
     queue: Sender<(i32, BatchBuilder)>,
     under_way: usize,
+    /// How many partitions it has got.
+    partitions: usize,
     /// The batches that still take records, by partition.
     open: BTreeMap<i32, (Instant, BatchBuilder)>,
 }
@@ -97,6 +99,7 @@ impl Remote {
             Ok(Lane {
                 queue,
                 under_way: 0,
+                partitions: 0,
                 open: BTreeMap::new(),
             })
         });
@@ -124,9 +127,12 @@ impl Producer {
                 "the name of a header is not UTF-8, which Kafka requires",
             ));
         }
-        let load = |at: &usize| (self.lanes[*at].under_way, self.lanes[*at].open.len());
-        let idlest = || (0..THREADS).min_by_key(load).unwrap_or(0);
-        let at = *self.assigned.entry(partition).or_insert_with(idlest);
+        let at = *self.assigned.entry(partition).or_insert_with(|| {
+            let load = |lane: &Lane| (lane.under_way, lane.open.len(), lane.partitions);
+            let idlest = (0..THREADS).min_by_key(|at| load(&self.lanes[*at])).unwrap_or(0);
+            self.lanes[idlest].partitions += 1;
+            idlest
+        });
         let lane = &mut self.lanes[at];
         let (since, batch) = lane
             .open

@@ -165,6 +165,18 @@ fn partitions_come_by_their_numbers_from_an_archive_that_has_them_by_name() {
 }
 
 #[test]
+fn a_digest_of_committed_records_reads_no_segment_beyond_its_offsets() {
+    let sound = LogDir::empty().segment("t-0", 0, &[values(0, 0, "ab")]);
+    let mut backup = sound.segment("t-0", 2, &[values(2, 0, "c")]);
+    let picture = backup.picture();
+    *backup.files[1].1.last_mut().unwrap() ^= 1;
+    let held = picture.topics["t"].partitions[&0].held.clone().unwrap();
+    let of = |offsets| committed_digests(&backup, &picture, &[(held.clone(), offsets)], &WATCH);
+    assert_eq!(of(1..2).unwrap()[0].records(), 1);
+    assert!(of(1..3).is_err());
+}
+
+#[test]
 fn a_digest_depends_on_records_and_markers_but_not_on_epochs_or_other_offsets() {
     let of = |batches: &[Vec<u8>]| {
         let backup = LogDir::empty().segment("t-0", 0, batches);
