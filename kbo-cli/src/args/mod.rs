@@ -190,7 +190,7 @@ pub(crate) enum Command {
     Cat(CatArgs),
     /// Compare two backups, or a backup with the cluster: topics, settings, offsets, records, groups, ACLs and users
     Diff(DiffArgs),
-    /// Write the records of a topic from a backup into a running cluster; nothing is stopped
+    /// Write the records of topics from a backup into a running cluster; nothing is stopped
     Replay(ReplayArgs),
     /// Verify a backup: every archive and every file in it
     Verify(VerifyArgs),
@@ -223,7 +223,7 @@ pub(crate) enum Command {
     Create(CreateArgs),
     /// Stop nodes in order and remove their containers; data is kept
     Remove(PowerArgs),
-    /// Format the log dirs of a new cluster; refuses to overwrite data
+    /// Format the log dirs of a new cluster; asks before it deletes data
     Format(FormatArgs),
     /// Clean up after an interrupted run and bring the cluster back
     Recover,

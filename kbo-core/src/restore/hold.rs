@@ -4,8 +4,9 @@
 //! A topic is held if its `cleanup.policy` contains `delete`, and the backup's age is more than a tenth of the time that its oldest segment
 //! had left. With 5 days left, that is after 12 hours. A segment that had already expired gets five more minutes.
 //!
-//! The controllers get the holds before the first broker starts, except on combined nodes, where both start at once. A backup records the
-//! holds that are in force under `holds` in its manifest, so that its restore knows the original values.
+//! A restore writes the holds into the metadata log before anything starts. Where it cannot, the controllers get them before the first broker
+//! starts, except on combined nodes, where both start at once. A backup records the holds that are in force under `holds` in its manifest, so
+//! that its restore knows the original values.
 
 use std::collections::BTreeMap;
 use std::fmt;

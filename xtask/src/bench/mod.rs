@@ -84,7 +84,7 @@ pub struct Args {
     /// Only measure the window and the rate of a backup of three pods in Kubernetes
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores", "branch"])]
     kubernetes: bool,
-    /// Only measure `kbo capture` beside kcat and zstd, in Docker, with the last size of --gb
+    /// Only measure the memory of `kbo capture`, in Docker, with the last size of --gb
     #[arg(long, conflicts_with_all = ["local", "brokers", "instant", "records", "copy", "proof", "services", "restores", "branch", "kubernetes"])]
     capture: bool,
     /// Instead run the benchmarks that need no cluster: archive, verify and unpack on this machine
@@ -185,7 +185,7 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     } else if args.branch {
         record("bench --branch", |table| branch::measure(table, *last_gb, args.pairs))?;
     } else if args.capture {
-        record("bench --capture", |table| capture::measure(table, *last_gb, args.pairs))?;
+        record("bench --capture", |table| capture::measure(table, *last_gb))?;
     } else if args.copy {
         record("bench --copy", |table| copy::measure(table, *first_gb, args.pairs))?;
     } else if args.records {
