@@ -1,12 +1,12 @@
 //! Runs kbo as a user would, and checks exit code and output.
 
-use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -27,7 +27,7 @@ pub(crate) struct Kbo {
     env: Vec<(String, OsString)>,
     /// The words before the program.
     prefix: Vec<OsString>,
-    runs: Rc<Cell<usize>>,
+    runs: Arc<AtomicUsize>,
 }
 
 /// A finished run.
@@ -65,7 +65,7 @@ impl Kbo {
             transcripts,
             env: vec![],
             prefix: vec![],
-            runs: Rc::default(),
+            runs: Arc::default(),
         })
     }
 
@@ -118,7 +118,7 @@ impl Kbo {
 
     /// Returns the number of runs so far.
     pub(crate) fn runs(&self) -> usize {
-        self.runs.get()
+        self.runs.load(Ordering::Relaxed)
     }
 
     /// Returns the last lines of output of every run after the first `seen` runs.
@@ -191,8 +191,7 @@ impl Kbo {
 
     /// Starts a program with its output redirected to files.
     fn begun(&self, mut command: Command, name: String) -> Result<Running> {
-        let run = self.runs.get() + 1;
-        self.runs.set(run);
+        let run = self.runs.fetch_add(1, Ordering::Relaxed) + 1;
         let file = |kind: &str| self.transcripts.join(format!("{run:03}.{kind}"));
         let (stdout, stderr) = (file("stdout"), file("stderr"));
         let create = |path: &Path| File::create(path).with_context(|| format!("cannot create {}", path.display()));

@@ -18,6 +18,13 @@ pub(super) struct Check {
     pub(super) work: Work,
 }
 
+impl Check {
+    /// Such checks run side by side, as they do in `cargo xtask test`.
+    pub(super) fn has_its_own_node(&self) -> bool {
+        matches!(self.work, Work::Single(_))
+    }
+}
+
 /// What a check does.
 pub(super) enum Work {
     /// A case on a node of its own.

@@ -10,8 +10,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 
-use crate::e2e::{Miss, Tally};
+use crate::e2e::{Miss, Tally, single};
 use crate::{lab, played, print, reliability, say, test};
 use checks::Check;
 use record::Record;
@@ -50,7 +51,7 @@ pub(crate) fn is_recording() -> bool {
 /// Fails if no check matches, or if the record cannot be kept. Failed checks only change the exit code.
 pub fn run(args: &Args) -> Result<ExitCode> {
     let all = checks::all();
-    let mut record = Record::load(&all)?;
+    let record = Record::load(&all)?;
     let is_wanted = |check: &&Check| args.only.is_empty() || args.only.iter().any(|part| check.name.contains(part));
     let mut queue = record.in_turn(all.iter().filter(is_wanted).collect());
     if args.release {
@@ -75,11 +76,11 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     let commit = played::commit()?;
     let is_current = played::since_the_release()?;
     test::prepare()?;
-    let (begun, mut tally, mut left) = (Instant::now(), Tally::default(), vec![]);
-    let limit = args.minutes.map(|minutes| 60 * u64::from(minutes));
-    lab::with_engine(|| {
-        let mut stand = Stand::default();
-        let played = queue.into_iter().try_for_each(|check| {
+    let (begun, limit) = (Instant::now(), args.minutes.map(|minutes| 60 * u64::from(minutes)));
+    let (stand, progress) = (Stand::default(), Mutex::new((record, Tally::default(), vec![])));
+    let play = |&check: &_| {
+        {
+            let (record, tally, left) = &mut *progress.lock();
             if let Some(failure) = record.standing_failure(check).filter(|_| args.only.is_empty()) {
                 tally.failed.push(failure);
                 return Ok(());
@@ -88,25 +89,31 @@ pub fn run(args: &Args) -> Result<ExitCode> {
                 left.push(check);
                 return Ok(());
             }
-            say(&format!("== {}", check.name));
-            let played = stand.play(check);
-            // Tasks build again, and would have tested the changes.
-            ensure!(
-                played::has_the_sources_of(commit),
-                "the sources have changed since the run began, so `{}` is not recorded; to work meanwhile, run it in another clone",
-                check.name
-            );
-            match played {
-                Ok((verdict, time)) => tally.count(record.note(check, commit, time, verdict)?),
-                Err(error) if error.is::<lab::Lack>() => tally.count(Err(Miss::of(&check.name, &error))),
-                // kbo has not run, so the check may be repeated.
-                Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),
-            }
-            reliability::record_summary(&record.table(&all, &is_current))
-        });
+        }
+        say(&format!("== {}", check.name));
+        let played = stand.play(check);
+        let (record, tally, _) = &mut *progress.lock();
+        // Tasks build again, and would have tested the changes.
+        ensure!(
+            played::has_the_sources_of(commit),
+            "the sources have changed since the run began, so `{}` is not recorded; to work meanwhile, run it in another clone",
+            check.name
+        );
+        match played {
+            Ok((verdict, time)) => tally.count(record.note(check, commit, time, verdict)?),
+            Err(error) if error.is::<lab::Lack>() => tally.count(Err(Miss::of(&check.name, &error))),
+            // kbo has not run, so the check may be repeated.
+            Err(error) => tally.failed.push(format!("{}: the lab failed: {error:#}", check.name)),
+        }
+        reliability::record_summary(&record.table(&all, &is_current))
+    };
+    lab::with_engine(|| {
+        let mut batches = queue.chunk_by(|one, next| one.has_its_own_node() && next.has_its_own_node());
+        let played = batches.try_for_each(|batch| single::side_by_side(batch, play).map(drop));
         played.and(stand.clear())
     })?;
 
+    let (record, tally, left) = progress.into_inner();
     say("");
     tally.say_misses();
     say_what_is_left(&left, &record, limit.unwrap_or_default());

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::checks::{Check, Work};
 use crate::e2e::{Miss, Verdict, World, single};
@@ -34,7 +35,47 @@ impl Need {
 }
 
 #[derive(Default)]
-pub(super) struct Stand {
+pub(super) struct Stand(Mutex<Clusters>);
+
+impl Stand {
+    /// Runs a check, and returns its verdict and its time without the start of a cluster.
+    ///
+    /// # Errors
+    /// The lab has failed before kbo ran.
+    pub(super) fn play(&self, check: &Check) -> Result<(Verdict, Duration)> {
+        let mut clusters = self.0.lock();
+        clusters.provide(Need::of(&check.work))?;
+        match (&check.work, &clusters.stage) {
+            (Work::Tests(tests), _) => lab::install(tests.needs)?,
+            (Work::Cell(cell), Some(stage)) => cell.is_possible(stage)?,
+            _ => {}
+        }
+        let begun = Instant::now();
+        let named = |result: Result<()>| result.map_err(|error| Miss::of(&check.name, &error));
+        let verdict = match &check.work {
+            Work::Single(case) => MutexGuard::unlocked(&mut clusters, || single::alone(*case))?,
+            Work::Shared(_, case) => clusters.world.as_mut().context("no cluster is up")?.play(case),
+            Work::Cell(cell) => named(cell.hold(clusters.stage.as_mut().context("no cluster is up")?)),
+            Work::Tests(tests) => named(unit::run_long(tests)),
+            Work::Task(arguments) => named(task(arguments)),
+        };
+        // What a failure has left must not fail the next check.
+        if verdict.is_err() {
+            clusters.has = None;
+            let labs = Kind::ALL.into_iter().filter_map(|kind| Lab::open(kind).ok());
+            labs.for_each(|lab| lab.keep_logs(&check.name));
+        }
+        Ok((verdict, begun.elapsed()))
+    }
+
+    /// Takes both clusters down, also those of an interrupted run.
+    pub(super) fn clear(&self) -> Result<()> {
+        self.0.lock().clear()
+    }
+}
+
+#[derive(Default)]
+struct Clusters {
     /// What is up. `None` at first, and after a failure.
     has: Option<Need>,
     world: Option<World>,
@@ -43,36 +84,7 @@ pub(super) struct Stand {
     broken: Vec<Need>,
 }
 
-impl Stand {
-    /// Runs a check, and returns its verdict and its time without the start of a cluster.
-    ///
-    /// # Errors
-    /// The lab has failed before kbo ran.
-    pub(super) fn play(&mut self, check: &Check) -> Result<(Verdict, Duration)> {
-        self.provide(Need::of(&check.work))?;
-        match (&check.work, &self.stage) {
-            (Work::Tests(tests), _) => lab::install(tests.needs)?,
-            (Work::Cell(cell), Some(stage)) => cell.is_possible(stage)?,
-            _ => {}
-        }
-        let begun = Instant::now();
-        let named = |result: Result<()>| result.map_err(|error| Miss::of(&check.name, &error));
-        let verdict = match &check.work {
-            Work::Single(case) => single::alone(*case)?,
-            Work::Shared(_, case) => self.world.as_mut().context("no cluster is up")?.play(case),
-            Work::Cell(cell) => named(cell.hold(self.stage.as_mut().context("no cluster is up")?)),
-            Work::Tests(tests) => named(unit::run_long(tests)),
-            Work::Task(arguments) => named(task(arguments)),
-        };
-        // What a failure has left must not fail the next check.
-        if verdict.is_err() {
-            self.has = None;
-            let labs = Kind::ALL.into_iter().filter_map(|kind| Lab::open(kind).ok());
-            labs.for_each(|lab| lab.keep_logs(&check.name));
-        }
-        Ok((verdict, begun.elapsed()))
-    }
-
+impl Clusters {
     fn provide(&mut self, need: Need) -> Result<()> {
         if self.has == Some(need) {
             return Ok(());
@@ -94,8 +106,7 @@ impl Stand {
         Ok(())
     }
 
-    /// Takes both clusters down, also those of an interrupted run.
-    pub(super) fn clear(&mut self) -> Result<()> {
+    fn clear(&mut self) -> Result<()> {
         (self.has, self.world, self.stage) = (None, None, None);
         let is_ours = |kind: &Kind| Lab::open(*kind).is_ok();
         Kind::ALL.into_iter().filter(is_ours).try_for_each(Lab::down)

@@ -33,10 +33,10 @@ mod trio;
 use std::cmp::Reverse;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::kbo::Kbo;
@@ -220,23 +220,29 @@ pub(super) fn journeys(choice: &Choice) -> Vec<Journey<Scene>> {
 
 /// Runs the selected journeys.
 pub(crate) fn suite(choice: &Choice) -> Result<Tally> {
-    let journeys = journeys(choice);
-    let queue = Mutex::new(journeys.iter());
-    let next = || queue.lock().ok().and_then(|mut queue| queue.next());
     let mut tally = Tally::default();
     lab::with_engine(|| {
         let (image, program) = (Single::prepare()?, crate::test::kbo_program()?);
-        let work = || {
-            let played = std::iter::from_fn(next).flat_map(|journey| play(&journey.steps, &image, &program));
-            played.collect::<Vec<_>>()
-        };
-        for row in std::thread::scope(|scope| [(); AT_ONCE].map(|()| scope.spawn(work)).map(|row| row.join())) {
-            let verdicts = row.ok().context("a case has panicked")?;
-            verdicts.into_iter().for_each(|verdict| tally.count(verdict));
-        }
+        let played = side_by_side(&journeys(choice), |journey| Ok(play(&journey.steps, &image, &program)))?;
+        played.into_iter().flatten().for_each(|verdict| tally.count(verdict));
         Ok(())
     })?;
     Ok(tally)
+}
+
+/// Does the work for each item in turn, in several lanes. A lane ends at its first error.
+pub(crate) fn side_by_side<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> Result<R> + Sync) -> Result<Vec<R>> {
+    let queue = Mutex::new(items.iter());
+    let next = || queue.lock().next();
+    let lane = || std::iter::from_fn(next).map(&work).collect::<Result<Vec<R>>>();
+    std::thread::scope(|scope| {
+        let others = Vec::from_iter((1..AT_ONCE.min(items.len())).map(|_| scope.spawn(lane)));
+        let mut results = lane()?;
+        for other in others {
+            results.extend(other.join().ok().context("a case has panicked")??);
+        }
+        Ok(results)
+    })
 }
 
 /// Runs one case on a node of its own. An engine must be running.
