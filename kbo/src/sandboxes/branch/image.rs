@@ -105,7 +105,9 @@ impl Origin<'_> {
         let made = hosts.image(claim.host, &wanted, &site.cancel).await;
         let (served, mut warnings) = made.map_err(failed)?;
         warnings.extend(claim.warnings);
-        warnings.push("the image holds real records: whoever gets it can read them".to_owned());
+        if !claim.is_made_up {
+            warnings.push("the image holds real records: whoever gets it can read them".to_owned());
+        }
         warnings.iter().for_each(|text| watch(DrillEvent::Warning(text)));
         Ok(Image {
             id: claim.id,

@@ -40,6 +40,8 @@ pub(super) struct Claim {
     pub(super) name: String,
     /// Whether it was unpacked just now.
     pub(super) is_new: bool,
+    /// Whether its records were typed, or written into an empty branch.
+    pub(super) is_made_up: bool,
     pub(super) warnings: Vec<String>,
 }
 
@@ -203,6 +205,7 @@ impl Source<'_> {
             id: id.clone(),
             name,
             is_new,
+            is_made_up: manifest.is_made_up(),
             warnings,
         })
     }

@@ -90,7 +90,7 @@ pub(super) fn everyday(scene: &mut Scene) -> Result<()> {
         tells_what_is_new(&mut here, one),
         keeps_only_what_has_failed(scene, &here),
         saves_an_edit(&here),
-        stays_made_up(&here),
+        stays_made_up(scene, &here),
     ])
 }
 
@@ -180,13 +180,14 @@ fn saves_an_edit(here: &Checkout) -> Result<()> {
     Ok(())
 }
 
-fn stays_made_up(here: &Checkout) -> Result<()> {
+fn stays_made_up(scene: &Scene, here: &Checkout) -> Result<()> {
     let write = format!("echo alice | {KCAT} $KAFKA_BOOTSTRAP_SERVERS -P -t customers");
     for (from, to) in [("--empty", "--save=made.tar"), ("made.tar", "--save=again.tar")] {
         let save = ["branch", IDLE, from, to, "--", "sh", "-c", &write];
         omits(here.kbo.expect(0, &save)?, "real records")?.says("written: 1 topic")?;
     }
-    Ok(())
+    let image = format!("image again.tar --tag kbo-lab/{}", scene.node.name);
+    omits(here.expect(0, &image)?, "real records").map(drop)
 }
 
 /// The topics of [`fill`], each with its number of partitions.
