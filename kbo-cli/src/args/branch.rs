@@ -53,7 +53,7 @@ pub(crate) struct BranchArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BranchSource {
-    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept; or a seed file or folder
+    /// Backup: latest, latest~N, a name, an id or its prefix, or live for an instant backup of now that is not kept; or a seed file, a folder or a running branch
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Use this image instead of the brokers' own; a backup of services needs one

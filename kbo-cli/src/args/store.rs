@@ -20,7 +20,7 @@ pub(crate) struct ReportArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file or folder
+    /// Backup: latest, latest~N, a name, or an id or its prefix; or a seed file, a folder or a running branch
     #[arg(default_value = "latest", value_name = "BACKUP")]
     pub(crate) backup: String,
     /// Verify all backups of the cluster and the store itself
