@@ -310,8 +310,8 @@ fn refuses_to_stop(project: &Project<'_>, choice: &[&str], reason: &str) -> Resu
     let kbo = |code, args: &[&str]| project.kbo.expect(code, &[args, choice].concat());
     let records = project.backs_up(&[INSTANT, choice].concat())?;
     kbo(0, &["cat", "latest", "orders"])?.says("value-19")?;
-    kbo(3, &["check"])?.says(reason)?;
-    kbo(3, &["backup"])?.says(reason)?.says("--instant")?;
+    kbo(0, &["check"])?.says("a backup would run")?;
+    kbo(3, &["backup", "--cold"])?.says(reason)?.says("--instant")?;
     kbo(3, RESTORE)?.says(reason)?;
     ensure!(project.state("StartedAt")? == started, "Kafka was restarted");
     project.has(&records)
