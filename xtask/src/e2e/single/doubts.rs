@@ -75,9 +75,7 @@ fn wiped(scene: &Scene, reach: &str, layout: &str) -> Result<()> {
         Ok(backup)
     })?;
     // These records have come from a backup. On a fast machine that was within a second of the start, which proves nothing.
-    if layout == MOUNT_POINT {
-        kbo.expect(0, &["restart"])?;
-    }
+    kbo.expect(0, &["restart"])?;
     let check = kbo.expect(0, &["check"])?;
     ensure!(
         !check.tells("in doubt"),
