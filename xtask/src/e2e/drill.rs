@@ -36,7 +36,9 @@ pub(super) const SSH_CASES: &[Case] = &[Case::new("a_rehearsal_runs_on_a_host_th
 const OURS: &str = "label=kbo.drill";
 
 fn sound_and_forged(world: &mut World) -> Result<()> {
-    let backup = world.full()?;
+    // An earlier case's backup may be one under load. A rehearsal does not count records that only their leader had.
+    let digest = world.seeded()?;
+    let backup = world.remember(&world.kbo.json(&["backup", "--cold"])?, digest)?;
     let before = (nodes::containers(&world.lab)?, on_engine(world)?);
     let report = world.kbo.json(&["drill", &backup.id])?;
     let found = &report["data"];
