@@ -6,7 +6,7 @@ use openssl::hash::MessageDigest;
 use openssl::x509::X509;
 
 use crate::checks::{codes, expecting, of};
-use crate::support::{Authority, DAY, Made, NOW, Wish, authority, made, options, p256, sign};
+use crate::support::{Authority, DAY, Made, NOW, Wish, authority, made, options, p256, rsa, sign};
 
 #[test]
 fn a_certificate_and_a_root_without_end_are_good() {
@@ -34,6 +34,20 @@ fn a_certificate_and_a_root_without_end_are_good() {
     assert_eq!(codes(&report), []);
     assert_eq!(report.certificate.not_after, jiff::Timestamp::MAX);
     assert_eq!(report.days_left_of_chain(), 1000);
+}
+
+/// That happens if both were made with `openssl x509 -set_serial 1`.
+#[test]
+fn a_certificate_with_the_serial_number_of_its_root_is_good() {
+    let first = |wish| Wish { serial: 1, ..wish };
+    for key in [rsa(2048), p256()] {
+        let certificate = sign(&first(Wish::authority("Root")), &key, None);
+        let root = Authority { key, certificate };
+        let leaf = authority(&first(Wish::leaf()), Some(&root));
+        let files = vec![("key", leaf.key_pem()), ("all", [leaf.pem(), root.pem()].concat())];
+        let set = WildcardSet::from_files(files, &options()).unwrap();
+        assert_eq!(codes(&check(&set, &expecting(&["a.example.org"]))), []);
+    }
 }
 
 #[test]
