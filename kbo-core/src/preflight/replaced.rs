@@ -23,7 +23,7 @@ impl Judge<'_> {
         for kept in Kept::of(self.input.cluster, facts) {
             let until = match kept.until_ready {
                 true => "until all these nodes have been ready on the new data",
-                false => "as requested",
+                false => "until they are discarded",
             };
             let text = format!("{kept} are kept since {:.0}, {until}", kept.since);
             let hint = kept.commands();
