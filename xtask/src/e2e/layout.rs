@@ -58,6 +58,8 @@ fn parted(world: &mut World) -> Result<()> {
         .expect(0, &["restore", &backup.id, "--replace-config", "--yes"])?;
     world.kbo.expect(0, &["start"])?;
     world.lab.wait_ready(super::WHOLE)?;
+    // kbo has kept the replaced data, because the three directories in them are not those of partitions.
+    world.kbo.expect(0, &["previous", "discard", "--yes"])?;
     data::unchanged(&world.lab, &backup.digest)
 }
 
