@@ -21,7 +21,8 @@
 //!
 //! kbo also starts a node that an operator has stopped in these cases. The operator stopped it at the very moment of kbo's own stop
 //! or start. The node ran on restored data that kbo then reverts. kbo died after it had recorded its own stop and before it requested
-//! it. Or the node is a service, and the operator stopped it after its machine had rebooted.
+//! it. The node is a service, and the operator stopped it after its machine had rebooted. Or the operator stopped a new container, and
+//! kbo has put the old one back; it says so then.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -136,7 +137,8 @@ struct Trail {
     stopped_at: Option<Timestamp>,
     /// The container that the run was about to replace, until the journal names the new one.
     replaced: Option<Incarnation>,
-    /// Who else may have stopped a container that this run found down when it wanted to stop it. Holds until the run starts or stops it.
+    /// Who else may have stopped a container that this run found down when it wanted to stop it or take it back. Holds until
+    /// the run starts or stops it.
     found_down: Option<StoppedBy>,
     /// The run has put the previous container back in the place of its own, and has not started it since.
     taken_back: bool,
@@ -237,8 +239,11 @@ impl Trail {
         else {
             return None;
         };
-        let whose = (name == node.name()).then(|| self.judge_container(found));
-        whose.filter(|whose| *whose != StoppedBy::Ours)
+        self.doubt_about(found).filter(|_| name == node.name())
+    }
+
+    fn doubt_about(&self, found: &ContainerNow) -> Option<StoppedBy> {
+        Some(self.judge_container(found)).filter(|whose| *whose != StoppedBy::Ours)
     }
 
     fn intend(&mut self, step: &Step, container: Option<&ContainerNow>) {
@@ -256,7 +261,19 @@ impl Trail {
                 self.replaced = self.mark.take().and_then(|mark| mark.incarnation);
                 self.found_down = None;
             }
-            Step::TakeBack { .. } => (self.mark, self.taken_back) = (None, true),
+            Step::TakeBack { .. } => {
+                // The new container goes, and with it all traces of what others have done to it.
+                let new = container.filter(|new| !self.taken_back && !new.state.is_up());
+                // A start without a result proves nothing: the run may have refrained from it, because of what others had done.
+                let certain = Self {
+                    starting: false,
+                    ..self.clone()
+                };
+                if let Some(whose) = new.and_then(|new| certain.doubt_about(new)) {
+                    self.found_down.get_or_insert(whose);
+                }
+                (self.mark, self.taken_back) = (None, true);
+            }
             _ => {}
         }
     }

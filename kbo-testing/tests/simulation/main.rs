@@ -272,6 +272,7 @@ fn seeds_that_once_found_a_fault_with_faults_at_random_times_find_none() {
         ),
         (97_574, "the same if the journal lacks the new container"),
         (67_680, "the same after an undo without a journal"),
+        (94_269, "the same if that was after the undo had stopped it"),
         (
             15_361,
             "a node that somebody had started and stopped again counted as a failed start",

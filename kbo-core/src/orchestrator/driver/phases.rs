@@ -186,7 +186,7 @@ impl Run<'_> {
         let intent = Entry::Intent {
             at: self.o.clock.now(),
             step: step.clone(),
-            container: self.window().to_be_stopped(step).await,
+            container: self.window().found_by(step).await,
         };
         if let Err(error) = self.journal(intent).await {
             if self.needs_record(step) {

@@ -86,13 +86,16 @@ impl Orchestrator {
 }
 
 impl WindowWatch<'_> {
-    /// For a stop: the container before it is stopped, for the journal.
-    pub(crate) async fn to_be_stopped(&self, step: &Step) -> Option<ContainerNow> {
-        let Step::Stop { node } = step else { return None };
+    /// The container before a step stops it or puts the old one in its place, for the journal.
+    pub(crate) async fn found_by(&self, step: &Step) -> Option<ContainerNow> {
+        let (Step::Stop { node } | Step::TakeBack { node }) = step else {
+            return None;
+        };
         let known = self.run.seen().get(node).cloned();
         match self.look_briefly(node).await {
             // If the container is already down, the earlier state tells who stopped it.
-            Ok(now) => now.state.is_up().then_some(now),
+            Ok(now) if matches!(step, Step::Stop { .. }) => now.state.is_up().then_some(now),
+            Ok(now) => Some(now),
             Err(_) => known,
         }
     }

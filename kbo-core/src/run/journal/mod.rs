@@ -70,7 +70,7 @@ pub enum Entry {
         at: Timestamp,
         /// The step, as in the plan.
         step: Step,
-        /// For a stop: the container as last seen before it. Missing in journals of kbo 0.1.0.
+        /// For a stop, or the return of an old container: the container as last seen before it. Older journals may lack it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         container: Option<ContainerNow>,
     },

@@ -319,6 +319,21 @@ fn what_others_did_to_a_new_container_is_told_when_the_old_one_is_started() {
     };
     assert_eq!(recovered(new(0)), StoppedBy::Ours);
     assert!(matches!(recovered(new(1)), StoppedBy::OursPerhaps(what) if what.contains("no record of by whom")));
+
+    // No stop has looked at a new container that the run was only about to start.
+    let undone = |found| {
+        let mut entries = stopped();
+        entries.extend([
+            intent(create(), None),
+            done(create(), new(0)),
+            intent(start(), None),
+            intent(Step::TakeBack { node: name() }, found),
+            done(Step::TakeBack { node: name() }, Some(down(1))),
+        ]);
+        stopped_by(&entries, (&node(Role::Broker)).into(), &down(1))
+    };
+    assert_eq!(undone(new(0)), StoppedBy::Ours);
+    assert!(matches!(undone(new(1)), StoppedBy::OursPerhaps(what) if what.contains("no record of by whom")));
 }
 
 #[test]
