@@ -280,6 +280,10 @@ fn seeds_that_once_found_a_fault_with_faults_at_random_times_find_none() {
         (10_312, "a lost lease kept a broker down, and the reason was withdrawn"),
         (35_107, "an undo waited for controllers that it had stopped itself"),
         (36_413, "a stop that nobody had recorded counted as kbo's"),
+        (
+            37_061,
+            "an undo that put partitions back stopped a controller under a broker that its agent had started",
+        ),
         (45_017, "a broker that its own agent had stopped was not named"),
         (
             77_539,

@@ -58,7 +58,7 @@ impl Harm<'_> {
         let is_left = |step: &&Step| matches!(step, Step::Stop { node } if looks.is_up(node));
         let stops = Vec::from_iter(self.plan.steps().filter(is_left).cloned());
         for part in Vec::from_iter(self.plan.parts(&stops)) {
-            if self.run.together(part).await.is_err() {
+            if self.run.window().guard_stops(part).await.is_err() || self.run.together(part).await.is_err() {
                 return;
             }
         }

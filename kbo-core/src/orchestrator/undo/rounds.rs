@@ -236,9 +236,7 @@ impl Undo<'_> {
         let steps = std::mem::take(&mut course.pending);
         let mut held = last.clone();
         for part in self.plan.parts(&steps).collect::<Vec<_>>() {
-            if part.iter().any(|step| self.run.stops_controller(step)) {
-                self.run.window().all_stay_down().await.map_err(drop)?;
-            }
+            self.run.window().guard_stops(part).await.map_err(drop)?;
             let is_start = |step: &Step| matches!(step, Step::Start { .. }) && self.is_free(step, course, &held);
             if part.iter().any(is_start) {
                 Box::pin(self.stop_late_comers(course)).await;

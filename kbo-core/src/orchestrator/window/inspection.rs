@@ -203,6 +203,14 @@ impl WindowWatch<'_> {
         ended
     }
 
+    /// [`Self::all_stay_down`] before steps of an undo, if they stop a controller. A plan has that check among its guards.
+    pub(crate) async fn guard_stops(&self, part: &[Step]) -> Result<(), Halt> {
+        if part.iter().any(|step| self.run.stops_controller(step)) {
+            self.all_stay_down().await?;
+        }
+        Ok(())
+    }
+
     /// Before a controller stops in a stop or restart of the whole cluster. Such a run claims only the nodes that are up, so
     /// another central machine may have started one of the others.
     pub(crate) async fn no_broker_has_come_up(&self) -> Result<(), Halt> {

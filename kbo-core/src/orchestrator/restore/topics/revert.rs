@@ -326,6 +326,7 @@ impl TopicRestore<'_> {
             }
             for part in plan.parts(&planned.steps).collect::<Vec<_>>() {
                 self.none_is_stopped_by_another(part).await?;
+                self.run.window().guard_stops(part).await.map_err(|_| not_back())?;
                 Box::pin(self.run.together(part)).await.map_err(|_| not_back())?;
             }
             if planned.phase == Phase::Starting {
