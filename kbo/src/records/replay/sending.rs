@@ -13,8 +13,9 @@ use super::tail::{Fetched, Tail, fingerprint};
 use super::{Target, of_kafka};
 use crate::Error;
 
-/// Bytes of records that are under way at most, in all and to one partition.
-const UNDER_WAY: (usize, usize) = (32 << 20, 4 << 20);
+/// Bytes of records that are under way at most, in all and to one partition. A partition needs room for two batches: one
+/// fills while Kafka takes the other.
+const UNDER_WAY: (usize, usize) = (32 << 20, 2 << 20);
 /// Bytes that are queued between two looks at what became of them.
 const UNWATCHED: usize = 256 << 10;
 /// Time between two looks at what became of records, while there is no room for more.
