@@ -17,6 +17,7 @@ use kbo_kafka::files::rules;
 
 use super::freezer::{Freezer, ROOTS};
 use super::switch::{Latch, Switch, SwitchProgram};
+use super::weight::FullWeight;
 use crate::data::work::Place;
 use crate::data::{clean, snapshot};
 use crate::local::runner::processes::Processes;
@@ -53,6 +54,8 @@ pub(crate) struct FenceState {
     taken: SnapshotReport,
     files: Option<Files>,
     container: Container,
+    /// Held from the end of linking until the thaw.
+    weight: Option<FullWeight>,
 }
 
 /// The data's files, as they were captured while the container ran.
@@ -127,7 +130,8 @@ impl Fence for LocalNode {
                         frozen: None,
                     }));
                 };
-                let (held, thawed) = self.thaw(held).await?;
+                let (mut held, thawed) = self.thaw(held).await?;
+                held.weight = None;
                 self.hold(held);
                 Ok(FenceReport::Thawed(thawed))
             }
@@ -253,6 +257,7 @@ impl LocalNode {
                 taken,
                 files: None,
                 container: Container::Down(now),
+                weight: None,
             });
         }
         let found = self.inspect().await?.ok_or_else(|| self.missing())?;
@@ -298,6 +303,7 @@ impl LocalNode {
                 taken,
                 files: Some(files),
                 container: Container::Running(latch, noted.transpose()?),
+                weight: FullWeight::take(),
             })
         })
         .await

@@ -3,3 +3,4 @@
 pub(crate) mod fence;
 pub(crate) mod freezer;
 pub(crate) mod switch;
+mod weight;

@@ -192,7 +192,7 @@ pub(super) async fn create(
 }
 
 /// The helper's weight against the 1024 of each Kafka, while that serves clients. It counts only if the processors are all busy. At the same
-/// weight, the helpers of one engine made clients wait several times as long as the freeze itself.
+/// weight, the helpers of one engine made clients wait several times as long as the freeze itself. The agent raises it for the freeze.
 const BESIDE_KAFKA: i64 = 128;
 
 fn host_config(
