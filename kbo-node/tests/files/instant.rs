@@ -11,6 +11,7 @@ use kbo_core::ports::node::SnapshotReport;
 use kbo_core::ports::topics::PartitionName;
 use kbo_disk::Error;
 use kbo_node::data::snapshot::Fence;
+use kbo_node::data::work::Place;
 
 use crate::support::*;
 
@@ -108,6 +109,26 @@ fn segments_topics_and_checkpoints_that_come_and_go_are_as_at_the_instant() {
     let (held, then, _) = taken(&machine, roll, later).unwrap();
     assert_eq!(held, then);
     assert!(held.contains_key("new-0") && !held.contains_key("orders-1"), "{held:?}");
+}
+
+#[test]
+fn a_roll_has_only_new_and_rewritten_producer_snapshots_copied_during_the_freeze() {
+    const SIZE: usize = 10_000;
+    let machine = running();
+    let path = |offset: usize| format!("orders-0/{offset:020}.snapshot");
+    (1..=100).for_each(|offset| put(&machine.data(), &path(offset), &[1; SIZE]));
+    let roll = |machine: &Machine| {
+        put_segment(&machine.data(), "orders-0", 1600, 3);
+        put(&machine.data(), &path(1600), &[2; SIZE]);
+        fs::write(machine.data().join(path(100)), [3; SIZE]).unwrap();
+    };
+    let (held, then, _) = taken(&machine, roll, |_| ()).unwrap();
+    assert_eq!(held, then);
+
+    let work = Place::of(&machine.dirs[0]).unwrap().folder(&run());
+    let pack = fs::read(work.join("snapshot/pack-0")).unwrap();
+    let copies = |byte: u8| pack.iter().filter(|one| **one == byte).count() / SIZE;
+    assert_eq!([1, 2, 3].map(copies), [100, 1, 1]);
 }
 
 #[test]

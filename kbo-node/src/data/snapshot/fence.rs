@@ -169,7 +169,13 @@ struct Replica {
     epochs_from: Option<i64>,
     /// The base offset of the first segment.
     base: Option<i64>,
+    /// Its copies of files that cannot change unnoticed. There is a producer snapshot for every segment, so copying them all again after a
+    /// roll would lengthen the freeze.
+    copies: HashMap<Version, Kind>,
 }
+
+/// The inode and the length of a file, and a modification time that any later change will alter.
+type Version = (u64, u64, (i64, i64));
 
 impl LogDir {
     fn new(run: &RunId, spec: &DirSpec) -> Result<Self, Error> {
@@ -269,7 +275,7 @@ impl LogDir {
         &mut self,
         name: &str,
         found: &DirEntry,
-        before: Option<Replica>,
+        mut before: Option<Replica>,
         now: SystemTime,
         kafka: Kafka,
     ) -> Result<Replica, Error> {
@@ -281,16 +287,20 @@ impl LogDir {
             epoch: None,
             epochs_from: None,
             base: None,
+            copies: HashMap::new(),
         };
         let inside = match tree::list(&dir) {
             Err(error) if is_gone(&error) && kafka == Kafka::Running => return Ok(replica),
             listed => listed.at("read", &dir)?,
         };
+        let copied = before.as_mut().map(|before| std::mem::take(&mut before.copies));
+        let mut copied = copied.unwrap_or_default();
         let linked = before.map(Replica::into_links).unwrap_or_default();
         let bases = inside.iter().filter_map(|file| rules::segment_file(file.text()?));
-        let bases = bases.filter(|(_, extension)| *extension == "log").map(|(base, _)| base);
-        replica.base = bases.clone().min();
-        let last = bases.max();
+        // The names are sorted, and their numbers have one length.
+        let mut bases = bases.filter(|(_, extension)| *extension == "log").map(|(base, _)| base);
+        replica.base = bases.clone().next();
+        let last = bases.next_back();
         // Every start of Kafka rewrites all indexes of the metadata log, so they would have changed before they are
         // archived.
         let indexed = last.filter(|_| rules::dir_class(name) != DirClass::Metadata);
@@ -309,7 +319,15 @@ impl LogDir {
                     pack: None,
                     records: false,
                 }),
-                AtAnInstant::Copy => self.copy(&path, &file.meta)?,
+                AtAnInstant::Copy => {
+                    let version = stamp(&file.meta, now).map(|time| (file.meta.ino(), file.meta.len(), time));
+                    let kind = match version.and_then(|version| copied.remove(&version)) {
+                        Some(kind) => Some(kind),
+                        None => self.copy(&path, &file.meta)?,
+                    };
+                    replica.copies.extend(version.zip(kind.clone()));
+                    kind
+                }
                 AtAnInstant::Link => self.link(&path, &file.meta, &linked)?.map(|link| Kind::File {
                     link: Some(link),
                     pack: None,
@@ -477,15 +495,15 @@ impl Replica {
     }
 }
 
-/// A directory's modification time, if it is old enough that any change after `now` will alter it.
-fn stamp(dir: &Metadata, now: SystemTime) -> Option<(i64, i64)> {
-    let tick = match dir.mtime_nsec() {
+/// A modification time, if it is old enough that any change after `now` will alter it.
+fn stamp(meta: &Metadata, now: SystemTime) -> Option<(i64, i64)> {
+    let tick = match meta.mtime_nsec() {
         0 => COARSE_TICK,
         _ => TICK,
     };
-    let seconds = u64::try_from(dir.mtime()).ok()?;
-    let changed = UNIX_EPOCH + Duration::new(seconds, u32::try_from(dir.mtime_nsec()).ok()?);
+    let seconds = u64::try_from(meta.mtime()).ok()?;
+    let changed = UNIX_EPOCH + Duration::new(seconds, u32::try_from(meta.mtime_nsec()).ok()?);
     // A time in the future is useless.
     let age = now.duration_since(changed).ok()?;
-    (age > tick).then_some((dir.mtime(), dir.mtime_nsec()))
+    (age > tick).then_some((meta.mtime(), meta.mtime_nsec()))
 }
