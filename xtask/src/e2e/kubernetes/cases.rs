@@ -246,7 +246,7 @@ fn endangered(site: &mut Site) -> Result<()> {
     )?;
     // A new pod gets time to become ready.
     wait_until("the pod counts as stuck", PATIENCE, || {
-        Ok(site.kbo.run(&site.words("check"))?.tells("which it is not"))
+        Ok(site.kbo.run(&site.words("restart --dry-run"))?.tells("which it is not"))
     })?;
     site.expect(3, "reset latest")?.says("only when kafka-0 is ready")?;
     site.admin("kubectl exec kafka-0 -c sidecar -- rm /tmp/ill")?;
@@ -257,7 +257,7 @@ fn endangered(site: &mut Site) -> Result<()> {
     )?;
     let covers = "a volume of the image covers /var/lib/kafka/data";
     wait_until("the new pod runs", PATIENCE, || {
-        Ok(site.kbo.run(&site.words("check"))?.tells(covers))
+        Ok(site.kbo.run(&site.words("restart --dry-run"))?.tells(covers))
     })?;
     site.expect(3, "restart")?.says(covers)?;
     site.renew()
