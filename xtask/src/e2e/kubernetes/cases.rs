@@ -251,9 +251,10 @@ fn endangered(site: &mut Site) -> Result<()> {
     site.expect(3, "reset latest")?.says("only when kafka-0 is ready")?;
     site.admin("kubectl exec kafka-0 -c sidecar -- rm /tmp/ill")?;
 
-    site.admin(
-        r#"kubectl get statefulset kafka -o json | jq '.spec.updateStrategy.rollingUpdate.partition = 1 | .spec.template.spec.containers[1] |=
-            (.volumeMounts[0].mountPath = "/var/lib/kafka" | .env[-1].value = "/var/lib/kafka/data")' | kubectl replace -f -"#,
+    site.edit_statefulset(
+        "kafka",
+        r#".spec.updateStrategy.rollingUpdate.partition = 1 | .spec.template.spec.containers[1] |=
+            (.volumeMounts[0].mountPath = "/var/lib/kafka" | .env[-1].value = "/var/lib/kafka/data")"#,
     )?;
     let covers = "a volume of the image covers /var/lib/kafka/data";
     wait_until("the new pod runs", PATIENCE, || {
@@ -369,10 +370,10 @@ fn left_behind(site: &mut Site) -> Result<()> {
 /// The pods also get a sidecar that ignores the signal to end.
 fn frozen(site: &mut Site) -> Result<()> {
     let refused = site.expect(3, "backup --instant")?;
-    site.admin(
-        r#"kubectl get statefulset kafka-controller -o json | jq '.spec.updateStrategy = {type: "OnDelete"} | .spec.template.spec |=
-            (.containers += [.containers[0] | {name: "sidecar", image, securityContext, command: ["sh", "-c", "trap \"\" TERM; sleep 1d"]}])' |
-            kubectl replace -f -"#,
+    site.edit_statefulset(
+        "kafka-controller",
+        r#".spec.updateStrategy = {type: "OnDelete"} | .spec.template.spec |=
+            (.containers += [.containers[0] | {name: "sidecar", image, securityContext, command: ["sh", "-c", "trap \"\" TERM; sleep 1d"]}])"#,
     )?;
     site.follow(&refused, "kubectl ")?;
     site.expect(0, "restart")?.says("an update waiting")?;

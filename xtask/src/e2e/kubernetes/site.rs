@@ -54,6 +54,14 @@ impl Site {
             .with_context(|| script.to_owned())
     }
 
+    /// Changes a StatefulSet with a filter for `jq`. Its controller may write the status meanwhile, which must not count as a conflict.
+    pub(super) fn edit_statefulset(&self, name: &str, filter: &str) -> Result<()> {
+        self.admin(&format!(
+            "kubectl get statefulset {name} -o json | jq 'del(.metadata.resourceVersion) | {filter}' | kubectl replace -f -"
+        ))
+        .map(drop)
+    }
+
     pub(super) fn words<'a>(&self, line: &'a str) -> Vec<&'a str> {
         ["--namespace", self.chart.name]
             .into_iter()

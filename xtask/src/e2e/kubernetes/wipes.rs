@@ -13,15 +13,15 @@ const WIPE: &str = "rm -rf $TOP/* $TOP/.[a-z]*";
 
 /// Gives the next pod an init container with this script, and with a mount and a variable that Kafka's container lacks.
 fn initialise(site: &Site, script: &str) -> Result<()> {
-    site.admin(&format!(
-        r#"kubectl get statefulset kafka -o json | jq '.spec.updateStrategy = {{type: "OnDelete"}} | .spec.template.spec |= (
+    let filter = format!(
+        r#".spec.updateStrategy = {{type: "OnDelete"}} | .spec.template.spec |= (
             .containers[0].command = ["sh", "-c", "CLUSTER_ID=$CLUSTER_UUID exec /etc/confluent/docker/run"] |
             .volumes = [{{name: "scripts", configMap: {{name: "scripts"}}}}] |
             .initContainers = [.containers[0] | {{name: "clean", image, securityContext, command: ["sh", "-c", "{script}"],
                 env: [{{name: "TOP", value: "/mnt"}}],
-                volumeMounts: [{{name: "data", mountPath: "/mnt"}}, {{name: "scripts", mountPath: "/scripts"}}]}}])' | kubectl replace -f -"#
-    ))
-    .map(drop)
+                volumeMounts: [{{name: "data", mountPath: "/mnt"}}, {{name: "scripts", mountPath: "/scripts"}}]}}])"#
+    );
+    site.edit_statefulset("kafka", &filter)
 }
 
 fn wiped(site: &mut Site) -> Result<()> {
