@@ -1,6 +1,8 @@
 //! What a real Kafka does not do on demand, on a fake with the versions of Kafka 1.0.
 
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use kbo_core::topics::Codec;
 use parking_lot::Mutex;
@@ -10,22 +12,39 @@ use crate::client::fake::{self, Bytes, Reply, Request};
 use crate::files::records::Record;
 
 const PRODUCE: i16 = 0;
+const FETCH: i16 = 1;
 const METADATA: i16 = 3;
 const OFFSET_COMMIT: i16 = 8;
 const FIND_COORDINATOR: i16 = 10;
 const API_VERSIONS: i16 = 18;
 const INIT_PRODUCER_ID: i16 = 22;
 
-/// Enters a broker that leads the only partition of `orders`. `writes` answers Produce and OffsetCommit with an error code, or hangs up.
-fn enter(metadata: i16, writes: impl Fn(&Request) -> Option<i16> + Send + Sync + 'static) -> Result<Remote, NodeError> {
-    let port = Arc::new(OnceLock::<u16>::new());
+const NOT_LEADER: i16 = 6;
+
+/// Enters a broker that leads the only partition of `orders`.
+fn enter(metadata: i16, code: impl Fn(&Request) -> Option<i16> + Send + Sync + 'static) -> Result<Remote, NodeError> {
+    let port = Arc::new(OnceLock::new());
     let own = Arc::clone(&port);
+    enter_at(*port.get_or_init(|| serve(metadata, move || *own.wait(), code)))
+}
+
+fn enter_at(port: u16) -> Result<Remote, NodeError> {
+    Remote::enter(ClientEndpoint::open(format!("127.0.0.1:{port}")), Cancel::default())
+}
+
+/// Starts a broker, and returns its port. `leader` has that of the leader. `code` answers Produce, Fetch and OffsetCommit with an error
+/// code, or hangs up.
+fn serve(
+    metadata: i16,
+    leader: impl Fn() -> u16 + Send + Sync + 'static,
+    code: impl Fn(&Request) -> Option<i16> + Send + Sync + 'static,
+) -> u16 {
     let answer = move |request: &Request| {
         let mut out = Bytes::new(false);
         let broker = |out: &mut Bytes| {
             out.i32(1);
             out.string(Some("127.0.0.1"));
-            out.i32((*own.wait()).into());
+            out.i32(leader().into());
         };
         if !matches!(request.key, API_VERSIONS | PRODUCE) {
             out.i32(0);
@@ -34,6 +53,7 @@ fn enter(metadata: i16, writes: impl Fn(&Request) -> Option<i16> + Send + Sync +
             API_VERSIONS => {
                 let apis = [
                     (PRODUCE, 3),
+                    (FETCH, 6),
                     (METADATA, metadata),
                     (OFFSET_COMMIT, 3),
                     (FIND_COORDINATOR, 1),
@@ -63,7 +83,7 @@ fn enter(metadata: i16, writes: impl Fn(&Request) -> Option<i16> + Send + Sync +
             }
             INIT_PRODUCER_ID => out.raw(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0]),
             _ => {
-                let Some(code) = writes(request) else {
+                let Some(code) = code(request) else {
                     return Reply::Close;
                 };
                 out.i32(1);
@@ -74,12 +94,17 @@ fn enter(metadata: i16, writes: impl Fn(&Request) -> Option<i16> + Send + Sync +
                     out.i64(40);
                     out.raw(&[0; 12]);
                 }
+                if request.key == FETCH {
+                    // Three offsets, no aborted transactions, and the beginning of a batch with the offset 0.
+                    out.raw(&[0; 28]);
+                    [27, 0, 0, 15].into_iter().for_each(|number| out.i32(number));
+                    out.raw(&[0; 15]);
+                }
             }
         }
         Reply::Bytes(fake::frame(request, false, &out.out))
     };
-    let port = port.get_or_init(|| fake::serve(answer));
-    Remote::enter(ClientEndpoint::open(format!("127.0.0.1:{port}")), Cancel::default())
+    fake::serve(answer)
 }
 
 /// Sends two batches, and returns what becomes of the first.
@@ -103,7 +128,6 @@ fn produce(remote: &Remote) -> Result<i64, NodeError> {
 
 #[test]
 fn a_batch_is_sent_again_with_the_same_sequence_number_before_the_next() {
-    const NOT_LEADER: i16 = 6;
     let sent = Arc::new(Mutex::new(vec![]));
     let seen = Arc::clone(&sent);
     let remote = enter(4, move |request| {
@@ -114,6 +138,33 @@ fn a_batch_is_sent_again_with_the_same_sequence_number_before_the_next() {
     assert_eq!(produce(&remote.unwrap()), Ok(40));
     let sent = sent.lock();
     assert!(sent[..3].iter().all(|body| *body == sent[0]));
+}
+
+#[test]
+fn a_fetch_asks_for_the_leader_only_when_it_has_moved() {
+    let (ports, leader) = (Arc::new(OnceLock::<[u16; 2]>::new()), Arc::new(AtomicUsize::new(0)));
+    let lookups = Arc::new(AtomicUsize::new(0));
+    let broker = |own| {
+        let (ports, lookups, told, leader) = (ports.clone(), lookups.clone(), leader.clone(), leader.clone());
+        let look_up = move || {
+            lookups.fetch_add(1, Relaxed);
+            ports.wait()[told.load(Relaxed)]
+        };
+        serve(4, look_up, move |_| {
+            Some(if leader.load(Relaxed) == own { 0 } else { NOT_LEADER })
+        })
+    };
+    let remote = enter_at(ports.get_or_init(|| [0, 1].map(broker))[0]).unwrap();
+    let lookups_of_a_fetch = || {
+        lookups.store(0, Relaxed);
+        assert_eq!(remote.fetch_now("orders", 0, 0, 100).unwrap().1, 1);
+        lookups.load(Relaxed)
+    };
+    for leading in [0, 1, 0] {
+        leader.store(leading, Relaxed);
+        assert_ne!(lookups_of_a_fetch(), 0);
+        assert_eq!(lookups_of_a_fetch(), 0);
+    }
 }
 
 #[test]
