@@ -66,7 +66,8 @@ pub fn cat(
     let replicas = contents.topics.get(&chosen.topic).into_iter();
     let replicas = replicas.flat_map(|topic| topic.partitions.values().filter_map(|one| one.held.as_ref()));
     let is_chosen = |held: &&Held| chosen.partition.is_none_or(|wanted| wanted == held.replica.partition);
-    let mut wanted = Vec::from_iter(replicas.filter(is_chosen));
+    let has_records = |held: &&Held| held.replica.start < held.replica.end;
+    let mut wanted = Vec::from_iter(replicas.filter(is_chosen).filter(has_records));
     if !chosen.by_number {
         wanted.sort_by_key(|held| &held.source);
     }

@@ -139,11 +139,13 @@ impl BatchBuilder {
             return false;
         }
         put_signed(&mut self.bytes, (size as u64).cast_signed());
+        let start = self.bytes.len();
         put_content(&mut self.bytes, since, offset, [record.key, record.value], headers);
         for (name, value) in &record.headers {
             put_field(&mut self.bytes, Some(name));
             put_field(&mut self.bytes, *value);
         }
+        debug_assert_eq!(self.bytes.len() - start, size);
         (self.count, self.times) = (self.count + 1, Some([first, latest.max(time)]));
         true
     }

@@ -165,6 +165,16 @@ fn partitions_come_by_their_numbers_from_an_archive_that_has_them_by_name() {
 }
 
 #[test]
+fn the_segment_of_an_emptied_partition_is_not_read() {
+    let sound = LogDir::empty().segment("t-0", 0, &[values(0, 0, "ab")]);
+    let mut backup = sound.file("log-start-offset-checkpoint", "0\n1\nt 0 2\n", 0);
+    let picture = backup.picture();
+    *backup.files[0].1.last_mut().unwrap() ^= 1;
+    let mut take = |_, _: &kbo_kafka::files::records::Record<'_>| panic!("a deleted record was shown");
+    cat(&backup, &picture, &Chosen::all_of("t"), &WATCH, &mut take).unwrap();
+}
+
+#[test]
 fn a_digest_of_committed_records_reads_no_segment_beyond_its_offsets() {
     let sound = LogDir::empty().segment("t-0", 0, &[values(0, 0, "ab")]);
     let mut backup = sound.segment("t-0", 2, &[values(2, 0, "c")]);

@@ -356,8 +356,6 @@ impl Replay {
         Chosen {
             times: since.or(until).map(|_| time(since, i64::MIN)..time(until, i64::MAX)),
             committed_only: true,
-            // Partitions that go into one must do so in the same order from every store.
-            by_number: self.partitions.is_some(),
             ..Chosen::all_of(&self.topic)
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use jiff::Timestamp;
-use kbo_archive::topics::{Opened, Watch, cat};
+use kbo_archive::topics::{Chosen, Opened, Watch, cat};
 use kbo_core::run::report::Outcome;
 use kbo_core::text::{agreeing, counted};
 use kbo_core::topics::{ClusterContents, Codec, Topic};
@@ -171,7 +171,12 @@ impl Replayer<'_> {
             progress: &|_, _| {},
             cancel: &has_ended,
         };
-        let read = cat(self.backup, &self.only(share), &self.replay.chosen(), &watch, &mut take);
+        let chosen = Chosen {
+            // Partitions that go into one must do so in the same order from every store.
+            by_number: self.replay.partitions.is_some(),
+            ..self.replay.chosen()
+        };
+        let read = cat(self.backup, &self.only(share), &chosen, &watch, &mut take);
         sending.lock().attempt(|_| Ok(read?));
         times
     }

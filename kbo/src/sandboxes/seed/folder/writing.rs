@@ -122,7 +122,7 @@ impl Contents {
         );
         let (mut lines, mut line, mut files) =
             (LineWriter::new(Some(Decoder::exact(schemas))), vec![], BTreeMap::new());
-        for ((name, topic), file) in self.picture.topics.iter().zip(file_names(&wanted)) {
+        for (name, file) in self.picture.topics.keys().zip(file_names(&wanted)) {
             let (mut output, path) = (None, Path::new(&file));
             lines.begin_topic(name, false);
             let chosen = Chosen {
@@ -144,9 +144,7 @@ impl Contents {
                 unpacked.records += 1;
                 output.write_all(&line).at("write", path).map(|()| true)
             };
-            if topic.replicas().any(|replica| replica.start < replica.end) {
-                cat(&*self.backup, &self.picture, &chosen, watch, &mut take)?;
-            }
+            cat(&*self.backup, &self.picture, &chosen, watch, &mut take)?;
             if let Some(mut output) = output {
                 output.flush().at("write", path)?;
                 files.insert(name.as_str(), file);
