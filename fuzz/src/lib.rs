@@ -1,5 +1,5 @@
-//! Fuzz targets for all parsers of untrusted data: archives and manifests in a store, Kafka's files and responses, the
-//! frames of an agent, configuration files, and keystores.
+//! Fuzz targets for kbo's parsers of untrusted data: archives and manifests in a store, Kafka's files and responses, the
+//! frames of an agent, configuration files, keystores, schemas, and folders of text.
 //!
 //! A target panics where a promise is broken: a parser never panics by itself, never claims more than it was given, and what it
 //! read can be written and read again.
@@ -16,9 +16,11 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+pub use client_file::client_file;
 pub use exported::export;
 use figment::Figment;
 use figment::providers::{Format, Toml};
+pub use folder::folder;
 use kbo::cli::import::{Overrides, Scope, Source, import};
 use kbo_archive::format::chunked::MAGIC;
 use kbo_archive::format::reader;
@@ -47,11 +49,15 @@ use kbo_kafka::settings::properties::parse_properties;
 use kbo_node::data::stage;
 use kbo_repository::{Followed, IndexFile, Snapshot, Tree, list_pack, parse_pack};
 use kbo_transport::agent::proto::{self, Frame, Hello, Open, Parts, Progress, Reply, Request};
+pub use registry::registry;
 pub use schemas::schemas;
 use seeds::Sound;
 use sha2::Digest;
 
+mod client_file;
 mod exported;
+mod folder;
+mod registry;
 mod schemas;
 pub mod seeds;
 
@@ -62,8 +68,10 @@ pub type Target = (&'static str, fn(&[u8]), fn() -> Vec<Vec<u8>>);
 pub const TARGETS: &[Target] = &[
     ("archive", archive, seeds::archive),
     ("checkpoint", checkpoint, seeds::checkpoint),
+    ("client_file", client_file, client_file::seeds),
     ("configuration", configuration, seeds::configuration),
     ("export", export, seeds::export),
+    ("folder", folder, folder::seeds),
     ("frame", frame, seeds::frame),
     ("import_config", import_config, seeds::import_config),
     ("jaas", jaas, seeds::jaas),
@@ -77,6 +85,7 @@ pub const TARGETS: &[Target] = &[
     ("pem_set", pem_set, seeds::pem_set),
     ("pkcs12", pkcs12, seeds::pkcs12),
     ("properties", properties, seeds::properties),
+    ("registry", registry, registry::seeds),
     ("repository", repository, seeds::repository),
     ("schemas", schemas, schemas::seeds),
     ("scram", scram, seeds::scram),
@@ -139,10 +148,14 @@ fn verify(data: &[u8]) {
     }
 }
 
+/// A temporary folder, in memory if possible, since kbo syncs what it writes.
+fn scratch() -> std::io::Result<tempfile::TempDir> {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())
+}
+
 /// An archive forged with a matching hash must not write anything outside its stage.
 fn unpack(data: &[u8]) {
-    // In memory if possible, since staged files are synced.
-    let Ok(folder) = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()) else {
+    let Ok(folder) = scratch() else {
         return;
     };
     let record = &seeds::sound_archive().record;

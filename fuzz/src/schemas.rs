@@ -9,7 +9,6 @@ use serde_json::json;
 /// The text of a schema of any type, and from the first zero byte on a value. What is registered is served, a line is always JSON,
 /// and the line of a folder gives the same bytes again. What follows the id is also read as a typed line.
 pub fn schemas(data: &[u8]) {
-    let _ = Schemas::from_json(data);
     let (text, value) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
     for kind in ["AVRO", "PROTOBUF", "JSON"] {
         let registry = SchemaRegistry::new(Arc::default());
@@ -19,29 +18,38 @@ pub fn schemas(data: &[u8]) {
         }
         assert_eq!(registry.answer("GET", "/schemas/ids/1?format=serialized", &[]).0, 200);
         registry.answer("POST", "/compatibility/subjects/a-value/versions", body.as_bytes());
-        let (schemas, mut line) = (registry.schemas(), vec![]);
-        let record = Record {
-            offset: 0,
-            timestamp: None,
-            key: None,
-            value: Some(value),
-            headers: vec![],
-        };
-        LineWriter::new(Some(Decoder::new(&schemas))).write(&mut line, 0, &record);
-        assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&line).is_ok());
-        line.clear();
-        let mut writer = LineWriter::new(Some(Decoder::exact(&schemas)));
-        writer.begin_topic("a", false);
-        writer.write(&mut line, 0, &record);
-        let again = LineReader::read(&schemas, "a", &line);
-        assert!(
-            again
-                .iter()
-                .map(|(_, line)| line.map(|line| line.record.value))
-                .eq([Ok(Some(value))])
-        );
+        let schemas = registry.schemas();
+        decode(&schemas, value, vec![]);
+        // The id may be in a header instead.
+        if let Some((id, rest)) = value.split_at_checked(5) {
+            decode(&schemas, rest, vec![(b"__value_schema_id", Some(id))]);
+        }
         LineReader::read(&schemas, "a", value.get(5..).unwrap_or_default());
     }
+}
+
+fn decode(schemas: &Schemas, value: &[u8], headers: Vec<(&[u8], Option<&[u8]>)>) {
+    let mut line = vec![];
+    let record = Record {
+        offset: 0,
+        timestamp: None,
+        key: None,
+        value: Some(value),
+        headers,
+    };
+    LineWriter::new(Some(Decoder::new(schemas))).write(&mut line, 0, &record);
+    assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&line).is_ok());
+    line.clear();
+    let mut writer = LineWriter::new(Some(Decoder::exact(schemas)));
+    writer.begin_topic("a", false);
+    writer.write(&mut line, 0, &record);
+    let again = LineReader::read(schemas, "a", &line);
+    assert!(
+        again
+            .iter()
+            .map(|(_, line)| line.map(|line| line.record.value))
+            .eq([Ok(Some(value))])
+    );
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {

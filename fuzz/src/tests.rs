@@ -111,6 +111,15 @@ fn the_seeds_are_understood() {
         let file = crate::exported::forged(&seed).unwrap_or(seed);
         assert!(crate::exported::read(&file), "export {number}");
     }
+    for (number, seed) in crate::folder::seeds().iter().enumerate() {
+        assert!(crate::folder::read(seed), "folder {number}");
+    }
+    for (number, seed) in crate::registry::seeds().iter().enumerate() {
+        assert_eq!(crate::registry::served(seed).1, 0, "registry {number}");
+    }
+    for seed in crate::client_file::seeds() {
+        crate::client_file::read(&seed).unwrap();
+    }
     let [index, tree, snapshot, pack] = seeds::repository().try_into().unwrap();
     serde_json::from_slice::<kbo_repository::IndexFile>(&index).unwrap();
     serde_json::from_slice::<kbo_repository::Tree>(&tree).unwrap();
