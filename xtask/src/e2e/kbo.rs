@@ -385,7 +385,7 @@ impl Ran {
         if self.status.code() != Some(code) {
             // The summary of a run may be all that is left of it.
             let reasons = self.stderr.lines().chain(self.stdout.lines()).map(str::trim);
-            let reasons = reasons.filter(|line| ["error", "refus"].iter().any(|word| line.starts_with(word)));
+            let reasons = reasons.filter(|line| ["kbo: ", "error", "refus"].iter().any(|word| line.starts_with(word)));
             bail!(
                 "`{}` ended with {}, expected exit code {code}{}",
                 self.command,

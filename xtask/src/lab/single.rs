@@ -15,6 +15,7 @@ use super::shell::end_of;
 use super::{Image, image, kafka, paths};
 
 const LABEL: &str = "kbo.lab.single";
+const CHECKOUT: &str = "checkout";
 
 /// What the node starts with. Few partitions for Kafka's own topics make it start faster.
 const VARIABLES: [(&str, &str); 16] = [
@@ -110,6 +111,11 @@ impl Single {
     /// A folder for the files of this node's case.
     pub(crate) fn dir(&self) -> Result<PathBuf> {
         Ok(paths::files()?.join("single").join(&self.name))
+    }
+
+    /// A folder for seeds, whose branches go with the node. It is not below [`Self::dir`], which has a kbo.toml.
+    pub(crate) fn checkout(&self) -> Result<PathBuf> {
+        Ok(self.dir()?.with_extension(CHECKOUT))
     }
 
     /// Sets a variable for the next container.
@@ -243,10 +249,21 @@ pub(crate) fn hosts_of_branches(cluster: &str) -> Result<Vec<String>> {
     Ok(ids.lines().map(str::to_owned).collect())
 }
 
-fn remove_branches(cluster: &str) -> Result<()> {
-    hosts_of_branches(cluster)?
-        .iter()
-        .try_for_each(|id| docker().args(["rm", "--force", "--volumes", id]).run())
+/// Removes the branches of a node's cluster, and those of the seeds in its checkout.
+fn remove_branches(name: &str) -> Result<()> {
+    let format = r#"--format={{.ID}} {{.Label "kbo.branches.store"}}"#;
+    let listed = docker()
+        .args(["ps", "--all", "--filter=label=kbo.branches=files", format])
+        .output()?;
+    let of_seeds = listed
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .filter(|(_, folder)| folder.ends_with(&format!("/{name}.{CHECKOUT}")))
+        .map(|(id, _)| id.to_owned());
+    hosts_of_branches(name)?
+        .into_iter()
+        .chain(of_seeds)
+        .try_for_each(|id| docker().args(["rm", "--force", "--volumes", &id]).run())
 }
 
 fn version() -> String {

@@ -53,9 +53,6 @@ pub(super) const CASES: &[Case] = &[
     Case::new("seeds_wait_for_slow_reads_from_tiered_storage", slow::tiered).long(),
 ];
 
-/// Lets the container go soon after its case. `kbo branches remove --all` would take the branches of the other journeys too.
-const IDLE: &str = "--idle=30";
-
 /// A new folder without a configuration, and a client.
 struct Checkout {
     folder: PathBuf,
@@ -70,8 +67,7 @@ struct Checkout {
 
 impl Checkout {
     fn new(scene: &Scene, source: String, replicas: u32) -> Result<Self> {
-        // Not below the scene's folder, which has a kbo.toml.
-        let folder = scene.dir.with_extension("checkout");
+        let folder = scene.node.checkout()?;
         if folder.exists() {
             fs::remove_dir_all(&folder)?;
         }
@@ -156,7 +152,7 @@ impl Checkout {
         let wait = "echo $KAFKA_BOOTSTRAP_SERVERS >address; read -r _ <done";
         self.sh("rm -f address done; mkfifo address done")?;
         let command = [
-            &["branch", IDLE, "--save=made.tar", "--force"],
+            &["branch", "--save=made.tar", "--force"],
             args,
             &["--", "sh", "-c", wait],
         ]
@@ -187,7 +183,7 @@ impl Checkout {
 
     /// Fails unless a branch has this digest, and the source's settings and first offsets in these topics. Returns its address.
     fn serves(&mut self, args: &[&str], digest: &Value, topics: &[&str]) -> Result<String> {
-        let branch = start(&self.kbo, &[args, &[IDLE]].concat())?;
+        let branch = start(&self.kbo, args)?;
         data::same(digest, &at(&mut self.client, &branch, "digest")?)?;
         for topic in topics {
             let line = format!("describe --topic {topic}");
@@ -257,11 +253,9 @@ fn everyday(scene: &mut Scene) -> Result<()> {
 
     let kcat = "timeout 60 kcat -q -b $KAFKA_BOOTSTRAP_SERVERS -t customers";
     let (write, read) = (format!("echo alice | {kcat} -P"), format!("{kcat} -Ce"));
-    let save = ["branch", IDLE, "--empty", "--save=made.tar", "--", "sh", "-c", &write];
+    let save = ["branch", "--empty", "--save=made.tar", "--", "sh", "-c", &write];
     here.kbo.expect(0, &save)?.says("made.tar written: 1 topic,")?;
-    let ran = here
-        .kbo
-        .expect(0, &["branch", IDLE, "made.tar", "--", "sh", "-c", &read])?;
+    let ran = here.kbo.expect(0, &["branch", "made.tar", "--", "sh", "-c", &read])?;
     ensure!(ran.stdout == "alice\n", "the saved branch has {:?}", ran.stdout);
     Ok(())
 }

@@ -117,14 +117,13 @@ fn of_0_5(scene: &mut Scene) -> Result<()> {
     let digest = serde_json::from_slice(&fs::read(seeds.join("digest.json")).context("cannot read the digest")?)?;
     // The lab has no registry for the default image.
     scene.node.docker(&["tag", &scene.node.image, "apache/kafka:4.4.0"])?;
-    // Not below the scene's folder, which has a kbo.toml.
-    let checkout = scene.dir.with_extension("checkout");
+    let checkout = scene.node.checkout()?;
     fs::create_dir_all(&checkout).context("cannot create the checkout")?;
     let kbo = scene.kbo.unconfigured(&checkout, &scene.dir.join("home"))?;
     let mut client = scene.node.client_serving()?;
     for file in ["capture.tar", "export.tar"] {
         let path = format!("{to}/{file}");
-        let address = branch::start(&kbo, &[&path, "--idle=30", "--image", &scene.node.image])?;
+        let address = branch::start(&kbo, &[&path, "--image", &scene.node.image])?;
         data::same(&digest, &branch::at(&mut client, &address, "digest")?).context(file)?;
         kbo.expect(0, &["branches", "remove", &address])?;
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{Checkout, IDLE, Scene};
+use super::{Checkout, Scene};
 use crate::e2e::branch::start;
 use crate::e2e::single::branches::all_of;
 use crate::e2e::single::project::INSTANT;
@@ -69,7 +69,11 @@ pub(super) fn shown(scene: &mut Scene) -> Result<()> {
             "-c",
             "kcat -b $KAFKA_BOOTSTRAP_SERVERS -Cqe -t pipes | wc -l",
         ];
-        let found = scene.kbo.expect(0, &[&["branch", IDLE], more, &read].concat())?.stdout;
+        // The container of this cluster's branches does not go with the node.
+        let found = scene
+            .kbo
+            .expect(0, &[&["branch", "--idle=30"], more, &read].concat())?
+            .stdout;
         ensure!(
             found.trim() == expected,
             "with {more:?} a branch has {found} configurations"
@@ -106,7 +110,7 @@ pub(super) fn private(scene: &mut Scene) -> Result<()> {
     here.write(&["create --topic orders --partitions 1", "produce --topic orders"])?;
     here.capture(0, "seed.tar")?;
     let run = |code, more: &[&str], script: &str| {
-        let command = [&["branch", IDLE, "seed.tar"], more, &["--", "sh", "-c", script]].concat();
+        let command = [&["branch", "seed.tar"], more, &["--", "sh", "-c", script]].concat();
         here.kbo.expect(code, &command)
     };
     let ask = format!(
@@ -124,7 +128,7 @@ pub(super) fn private(scene: &mut Scene) -> Result<()> {
     ]);
 
     // As through a tunnel beside a local Kafka.
-    let other = start(&here.kbo, &["--empty", IDLE])?;
+    let other = start(&here.kbo, &["--empty"])?;
     scene
         .node
         .set("KAFKA_ADVERTISED_LISTENERS", &format!("PLAINTEXT://{other}"));

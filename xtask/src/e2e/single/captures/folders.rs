@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::{Checkout, IDLE, INSTANT, Scene, committed};
+use super::{Checkout, INSTANT, Scene, committed};
 use crate::e2e::branch::{at, start};
 use crate::e2e::data;
 use crate::e2e::kbo::Ran;
@@ -78,11 +78,10 @@ fn omits(ran: Ran, text: &str) -> Result<Ran> {
 pub(super) fn everyday(scene: &mut Scene) -> Result<()> {
     let mut here = Checkout::start(scene)?;
     here.type_seed("seed", &TYPED)?;
-    let line = format!("branch {IDLE} seed");
-    let one = here.expect(0, &line)?.says("unpacking")?.stdout;
+    let one = here.expect(0, "branch seed")?.says("unpacking")?.stdout;
     // An editor has saved the files again.
     here.type_seed("seed", &TYPED)?;
-    let other = omits(here.expect(0, &line)?, "unpacking")?.stdout;
+    let other = omits(here.expect(0, "branch seed")?, "unpacking")?.stdout;
     let (one, other) = (one.trim(), other.trim());
     all_of([
         serves_what_was_typed(&mut here, one),
@@ -156,9 +155,9 @@ fn tells_what_is_new(here: &mut Checkout, branch: &str) -> Result<()> {
 fn keeps_only_what_has_failed(scene: &Scene, here: &Checkout) -> Result<()> {
     let branches = || Ok::<_, anyhow::Error>(here.kbo.json(&["branches"])?["data"]["branches"].take());
     let is_kept = |branch: &&Value| !branch["test"].is_null();
-    here.expect(0, &format!("branch {IDLE} seed --keep-failed -- test 1 = 1"))?;
-    here.expect(1, &format!("branch {IDLE} seed -- test 1 = 2"))?;
-    here.expect(1, &format!("branch {IDLE} seed --keep-failed -- test 1 = 3"))?;
+    here.expect(0, "branch seed --keep-failed -- test 1 = 1")?;
+    here.expect(1, "branch seed -- test 1 = 2")?;
+    here.expect(1, "branch seed --keep-failed -- test 1 = 3")?;
     let listed = branches()?;
     let kept = listed.as_array().into_iter().flatten().filter(is_kept);
     let kept = Value::from_iter(kept.map(|one| json!([one["seed"], one["test"], one["kept"]])));
@@ -172,7 +171,7 @@ fn keeps_only_what_has_failed(scene: &Scene, here: &Checkout) -> Result<()> {
 fn saves_an_edit(here: &Checkout) -> Result<()> {
     here.sh("sed -i s/b@example/x@example/ seed/orders.jsonl")?;
     let write = format!("printf '{ORDER}' | {KCAT} $KAFKA_BOOTSTRAP_SERVERS -P -K'|' -t orders -p 1");
-    let save = ["branch", IDLE, "seed", "--save=out/", "--", "sh", "-c", &write];
+    let save = ["branch", "seed", "--save=out/", "--", "sh", "-c", &write];
     let saved = here.kbo.expect(0, &save)?.says("unpacking")?;
     omits(saved, "real records")?.says("2 topics, 1 group, 1 schema")?;
     let mails = here.sh(r"grep -o '[a-z]@example' out/orders.jsonl | tr '\n' ' '")?;
@@ -183,7 +182,7 @@ fn saves_an_edit(here: &Checkout) -> Result<()> {
 fn stays_made_up(scene: &Scene, here: &Checkout) -> Result<()> {
     let write = format!("echo alice | {KCAT} $KAFKA_BOOTSTRAP_SERVERS -P -t customers");
     for (from, to) in [("--empty", "--save=made.tar"), ("made.tar", "--save=again.tar")] {
-        let save = ["branch", IDLE, from, to, "--", "sh", "-c", &write];
+        let save = ["branch", from, to, "--", "sh", "-c", &write];
         omits(here.kbo.expect(0, &save)?, "real records")?.says("written: 1 topic")?;
     }
     let image = format!("image again.tar --tag kbo-lab/{}", scene.node.name);
@@ -289,7 +288,7 @@ pub(super) fn like_captures(scene: &mut Scene) -> Result<()> {
 fn are_like_the_source(here: &mut Checkout) -> Result<()> {
     let (mut served, expected) = (vec![], ends(here, &here.source)?);
     for seed in ["seed.tar", "seed/", "packed.tar", "backup/"] {
-        let branch = start(&here.kbo, &[IDLE, seed])?;
+        let branch = start(&here.kbo, &[seed])?;
         // The branch of a capture ends the open transaction with a marker, which takes an offset.
         let found = ends(here, &branch)?;
         ensure!(
@@ -307,7 +306,7 @@ fn are_like_the_source(here: &mut Checkout) -> Result<()> {
 }
 
 fn takes_transactions(here: &mut Checkout) -> Result<()> {
-    let branch = start(&here.kbo, &[IDLE, "seed/"])?;
+    let branch = start(&here.kbo, &["seed/"])?;
     let mut run = |line: &str| at(&mut here.client, &branch, line);
     run("produce --topic shop.payments --transactional --records 40 --transaction-records 10")?;
     let digest = run("digest --topic shop.payments")?;
@@ -342,7 +341,7 @@ fn replays(here: &mut Checkout) -> Result<()> {
     here.expect(0, &format!("{replay} --append"))?;
     here.has_values("notes", "first\nedited\n")?;
 
-    let branch = start(&here.kbo, &[IDLE, "typed/"])?;
+    let branch = start(&here.kbo, &["typed/"])?;
     here.send(&branch, "notes", "written")?;
     here.expect(0, &format!("replay {branch} --topic notes --to of-branch {target}"))?;
     here.has_values("of-branch", "edited\nwritten\n")
@@ -354,7 +353,7 @@ fn keys_are_placed(here: &mut Checkout) -> Result<()> {
     let lines = String::from_iter((0..500).map(|number| format!("{}\n", line(number))));
     let files = [("seed.toml", "topics.keys.partitions = 7"), ("keys.jsonl", &lines)];
     here.type_seed("keyed", &files)?;
-    let branch = start(&here.kbo, &[IDLE, "keyed/"])?;
+    let branch = start(&here.kbo, &["keyed/"])?;
     let digest = at(&mut here.client, &branch, "digest --by-key")?;
     let found = committed(&digest, "keys");
     ensure!(
@@ -367,7 +366,7 @@ fn keys_are_placed(here: &mut Checkout) -> Result<()> {
 fn start_together(here: &Checkout) -> Result<()> {
     const COUNT: usize = 30;
     here.expect(0, "branches remove --all")?;
-    let all = (0..COUNT).map(|_| here.kbo.spawn(&["branch", "--idle=300", "typed/"]));
+    let all = (0..COUNT).map(|_| here.kbo.spawn(&["branch", "typed/"]));
     let mut addresses = BTreeSet::new();
     for running in all.collect::<Result<Vec<_>>>()? {
         addresses.insert(running.end()?.expect(0)?.stdout);
@@ -383,7 +382,7 @@ fn start_together(here: &Checkout) -> Result<()> {
 fn is_interrupted(here: &Checkout) -> Result<()> {
     here.expect(0, "branches remove --all")?;
     for moment in ["unpacking", "starting Kafka"] {
-        let mut running = here.kbo.spawn(&["branch", IDLE, "seed/"])?;
+        let mut running = here.kbo.spawn(&["branch", "seed/"])?;
         ensure!(running.says(moment)?, "kbo has not said {moment:?}");
         running.interrupt()?;
         let ended = running.end()?.expect(130)?.says("interrupted")?;

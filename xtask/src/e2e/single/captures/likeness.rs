@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 
-use super::{Checkout, IDLE, Scene};
+use super::{Checkout, Scene};
 use crate::e2e::branch::{at, start};
 use crate::e2e::single::branches::all_of;
 
@@ -48,7 +48,7 @@ pub(super) fn settings(scene: &mut Scene) -> Result<()> {
     let replayed = here.expect(0, &format!("replay made.tar --topic safe --bootstrap {}", here.source));
     here.save_after(&["made.tar"], &[])?;
     let ahead = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() + 7_200_000;
-    let in_two_hours = start(&here.kbo, &["seed.tar", IDLE])
+    let in_two_hours = start(&here.kbo, &["seed.tar"])
         .and_then(|branch| {
             at(
                 &mut here.client,
@@ -59,7 +59,7 @@ pub(super) fn settings(scene: &mut Scene) -> Result<()> {
         .map(drop);
     let run = |code, more: &[&str], script: &str| {
         let script = format!("kcat='timeout 20 kcat -b '$KAFKA_BOOTSTRAP_SERVERS; {script}");
-        let command = [&["branch", IDLE, "seed.tar"], more, &["--", "sh", "-c", &script]].concat();
+        let command = [&["branch", "seed.tar"], more, &["--", "sh", "-c", &script]].concat();
         here.kbo.expect(code, &command)
     };
     let misspelt = "echo a | $kcat -P -t odrers -X topic.metadata.propagation.max.ms=2000 && $kcat -L -t odrers";

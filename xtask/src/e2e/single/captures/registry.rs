@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{Checkout, IDLE, Scene};
+use super::{Checkout, Scene};
 use crate::e2e::nodes::wait_until;
 use crate::lab::{self, Single};
 
@@ -43,7 +43,7 @@ fn pulled(scene: &Scene, here: &Checkout) -> Result<()> {
         "echo lab-password | {docker} login --username alice --password-stdin $SOURCE
         {docker} tag {usual} {image}; {docker} push {image}; {docker} rmi {image}"
     ))?;
-    let branch = ["branch", "--empty", IDLE, "--image", &image, "--", "true"];
+    let branch = ["branch", "--empty", "--image", &image, "--", "true"];
     here.kbo.expect(1, &branch)?.says("auth")?;
     fs::rename(here.folder.join("login"), scene.dir.join("home/.docker"))?;
     here.kbo.expect(0, &branch).map(drop)

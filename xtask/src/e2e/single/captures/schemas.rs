@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::{Checkout, IDLE, Scene};
+use super::{Checkout, Scene};
 use crate::dist::output;
 use crate::e2e::branch::start;
 use crate::e2e::kbo::Kbo;
@@ -43,8 +43,8 @@ pub(super) fn everyday(scene: &mut Scene) -> Result<()> {
         {FRAMED} $KAFKA_BOOTSTRAP_SERVERS",
         lab::workspace()?.display()
     );
-    start(&kbo, &[IDLE, "--empty", "--save=made.tar", "--", "sh", "-ec", &script])?;
-    let (one, other) = (start(&kbo, &[IDLE, "made.tar"])?, start(&kbo, &[IDLE, "made.tar"])?);
+    start(&kbo, &["--empty", "--save=made.tar", "--", "sh", "-ec", &script])?;
+    let (one, other) = (start(&kbo, &["made.tar"])?, start(&kbo, &["made.tar"])?);
     let served = ask("GET", &format!("http://{other}/schemas/ids/1"), "")?;
     ensure!(served.contains(r#"\"string\""#), "the id 1 is {served}");
     ask("POST", &format!("http://{one}/subjects/new/versions"), STRING)?;
@@ -57,16 +57,13 @@ pub(super) fn everyday(scene: &mut Scene) -> Result<()> {
     here.sh(&format!("{FRAMED} $SOURCE"))?;
     here.capture(0, "plain.tar")?.says("--schema-registry")?;
     for (more, expected) in [("--quiet", "inherited"), ("--with-registry", "http://127.0.0.1:")] {
-        let set = start(
-            &kbo,
-            &[IDLE, "plain.tar", more, "--", "printenv", "SCHEMA_REGISTRY_URL"],
-        )?;
+        let set = start(&kbo, &["plain.tar", more, "--", "printenv", "SCHEMA_REGISTRY_URL"])?;
         ensure!(set.starts_with(expected), "with {more} the variable is {set}");
     }
 
     as_topic(&mut here)?;
     here.capture(0, "topic.tar")?;
-    has_subjects(&start(&kbo, &[IDLE, "topic.tar"])?, &[SEEDED])?;
+    has_subjects(&start(&kbo, &["topic.tar"])?, &[SEEDED])?;
     for seed in ["made.tar", "topic.tar"] {
         here.expect(0, &format!("cat {seed} greetings --decode"))?
             .says(r#""value":"hey","value_schema_id":1"#)?;
@@ -128,7 +125,7 @@ impl Shop {
     }
 
     fn replays(&self, url: &str) -> Result<()> {
-        let target = start(&self.here.kbo, &[IDLE, "--empty"])?;
+        let target = start(&self.here.kbo, &["--empty"])?;
         let replay = |code, more: &str| {
             let line = format!("replay seed.tar --topic orders --bootstrap {target} {more}");
             self.here.expect(code, &line)
@@ -142,18 +139,7 @@ impl Shop {
 
 /// Runs a script so many times at once, each in a branch of its own. `$0` is another name in each.
 fn in_branches(kbo: &Kbo, seed: &str, count: u32, script: &str) -> Result<()> {
-    let spawn = |number| {
-        kbo.spawn(&[
-            "branch",
-            IDLE,
-            seed,
-            "--",
-            "sh",
-            "-ec",
-            script,
-            &format!("test{number}"),
-        ])
-    };
+    let spawn = |number| kbo.spawn(&["branch", seed, "--", "sh", "-ec", script, &format!("test{number}")]);
     let all = (0..count).map(spawn).collect::<Result<Vec<_>>>()?;
     all.into_iter().try_for_each(|one| one.end()?.expect(0).map(drop))
 }
@@ -171,7 +157,7 @@ fn is_read_alike(kbo: &Kbo, seed: &str, rounds: u32) -> Result<()> {
 fn is_written_alike(kbo: &Kbo) -> Result<()> {
     let script = r#"python shop.py write prefix; node shop.mjs write prefix
         kbo cat $KAFKA_BOOTSTRAP_SERVERS --new --decode >new; grep -oE '"(topic|[a-z]+_schema_id)":[^,}]+' new"#;
-    let ids = |seed| start(kbo, &[IDLE, seed, "--", "sh", "-ec", script]).map(|text| text.replace('\n', " "));
+    let ids = |seed| start(kbo, &[seed, "--", "sh", "-ec", script]).map(|text| text.replace('\n', " "));
     let (of_file, of_folder) = (ids("seed.tar")?, ids("seed/")?);
     ensure!(
         of_file == of_folder,
@@ -219,7 +205,7 @@ pub(super) fn of_real_clients(scene: &mut Scene) -> Result<()> {
         export(kbo, "seed"),
         is_read_alike(kbo, "seed/", 1),
         is_written_alike(kbo),
-        start(kbo, &[IDLE, "--empty", "--save=made.tar", "--", "sh", "-ec", write]).map(drop),
+        start(kbo, &["--empty", "--save=made.tar", "--", "sh", "-ec", write]).map(drop),
         is_read_alike(kbo, "made.tar", 2),
         export(kbo, "made"),
         is_read_alike(kbo, "made/", 2),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{Checkout, IDLE, Scene};
+use super::{Checkout, Scene};
 use crate::e2e::branch::{at, start};
 use crate::e2e::data;
 use crate::e2e::nodes::wait_until;
@@ -80,7 +80,7 @@ pub(super) fn old(scene: &mut Scene, version: &str) -> Result<()> {
     ))?;
     here.capture(0, "seed.tar")?.says("1 topic, 1 group")?;
     let (branch, was) = (
-        start(&here.kbo, &["seed.tar", IDLE])?,
+        start(&here.kbo, &["seed.tar"])?,
         records(&here, &here.source, "%p %o", "orders")?,
     );
     ensure!(
@@ -233,6 +233,6 @@ pub(super) fn vendors(scene: &mut Scene) -> Result<()> {
     here.expect(0, &format!("capture --bootstrap {event_hubs} hubs.tar"))?
         .says("do not tell the settings")?;
     not_compacted(&mut digest, "shop.keyed");
-    let branch = start(&here.kbo, &["hubs.tar", IDLE])?;
+    let branch = start(&here.kbo, &["hubs.tar"])?;
     data::same(&digest, &at(&mut here.client, &branch, "digest")?)
 }
