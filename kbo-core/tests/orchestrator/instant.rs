@@ -102,6 +102,24 @@ async fn a_log_that_is_truncated_right_after_the_thaw_costs_another_freeze_and_n
 }
 
 #[tokio::test]
+async fn logs_that_are_truncated_after_each_freeze_are_not_blamed_on_a_slow_node() {
+    let mut keeps = vec![];
+    let report = loop {
+        let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
+        let faults = keeps.iter().fold(Faults::none(scene.cluster.clock()), |faults, keep| {
+            faults.and(*keep, Moment::Before, Effect::Fail(NodeErrorKind::Damaged))
+        });
+        let report = scene.run(&scene.orchestrator(Some(&faults))).await;
+        if keeps.len() == 3 {
+            break report;
+        }
+        keeps.extend(faults.operations().iter().rposition(|what| what == "b2: keep"));
+    };
+    assert_eq!(report.outcome, Outcome::Failed, "{report:#?}");
+    assert!(report.verdict.contains("leaders") && !report.verdict.contains("slow to freeze"));
+}
+
+#[tokio::test]
 async fn a_freeze_that_catches_a_compaction_is_repeated_and_the_third_is_kept_with_a_warning() {
     for (compactions, freezes) in [(1, 2), (2, 3), (3, 3)] {
         let scene = Scene::new(Shape::THREE_AND_THREE, INSTANT).await;
@@ -138,7 +156,7 @@ async fn a_cluster_that_cannot_be_frozen_at_once_is_left_alone_after_three_tries
         assert_eq!(freezes, 3);
         let failure = &report.failures[0];
         assert!(
-            failure.message.contains("3 tries") && failure.hint.is_some(),
+            failure.message.contains("3 freezes") && failure.hint.is_some(),
             "{failure:?}"
         );
         scene.check(&report, knob);

@@ -251,6 +251,7 @@ fn reason(report: &Value) -> String {
     let messages = list("failures")
         .chain(refusals)
         .filter_map(|one| one["message"].as_str());
-    let verdict = report["data"]["verdict"].as_str().into_iter();
-    verdict.chain(messages).collect::<Vec<_>>().join("; ")
+    let verdict = report["data"]["verdict"].as_str().unwrap_or_default();
+    let others = messages.filter(|message| !verdict.contains(message));
+    std::iter::once(verdict).chain(others).collect::<Vec<_>>().join("; ")
 }

@@ -38,12 +38,14 @@ enum Fenced {
     /// The same, but compaction was exchanging the segments of these partitions. Only Kafka's recovery can complete that, so they can be
     /// neither branched nor restored alone.
     Compacting(FenceProof, Vec<String>),
-    /// The nodes may not all have been frozen at the same time, or a follower has truncated a log since.
+    /// The nodes may not all have been frozen at the same time.
     Void(String),
+    /// A follower has truncated a log before its end could be copied.
+    Truncated(String),
     /// A companion's changes did not fit into the freeze.
     Overrun(String),
-    /// At that instant, these partitions had a replica outside their ISR that an unclean election could make their leader.
-    AtRisk(Vec<String>),
+    /// At that instant, an unclean election may have been able to make a replica outside its ISR a leader.
+    AtRisk(String),
 }
 
 impl Backup<'_> {
@@ -90,21 +92,22 @@ impl Backup<'_> {
                     why,
                     "a busy node or companion is slow to freeze: retry under less load, raise limits.freeze_ms (at most 1000), or stop the cluster for it: kbo backup --cold",
                 ),
+                Fenced::Truncated(why) => (
+                    why,
+                    "Kafka truncates logs while leaders change: retry once they have settled, or stop the cluster for it: kbo backup --cold",
+                ),
                 Fenced::Overrun(why) => (
                     why,
                     "stop the stack for it: kbo backup --cold; or raise limits.freeze_ms (at most 1000), or keep the data on XFS or Btrfs, where they are cloned",
                 ),
-                Fenced::AtRisk(partitions) => (
-                    format!(
-                        "replicas were out of sync, and unclean.leader.election.enable could make one of them leader after a restore: {}",
-                        some_of(&partitions)
-                    ),
+                Fenced::AtRisk(why) => (
+                    why,
                     "wait until all are in sync, or stop the cluster for it: kbo backup --cold",
                 ),
             };
             if attempt == TRIES {
                 self.state().is_refused = has_overrun;
-                let text = format!("the nodes could not be frozen at one instant in {TRIES} tries: {why}");
+                let text = format!("{TRIES} freezes gave no usable snapshot: {why}");
                 return Err(NodeError::new(NodeErrorKind::TimedOut, text).hint(hint).into());
             }
             attempt += 1;
@@ -151,8 +154,9 @@ impl Backup<'_> {
         };
         match self.keep_taken().await {
             Ok(()) => Ok(self.judge_replicas().unwrap_or_else(|| self.judge_compaction(proof))),
-            // A follower has truncated a log before its end could be copied.
-            Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => Ok(Fenced::Void(error.to_string())),
+            Err(StepError::Node(error)) if error.kind == NodeErrorKind::Damaged => {
+                Ok(Fenced::Truncated(error.to_string()))
+            }
             Err(error) => Err(error),
         }
     }
@@ -182,7 +186,10 @@ impl Backup<'_> {
         let at_risk = newest.short.iter().filter(|one| topics.elects_uncleanly(one));
         let at_risk: Vec<String> = at_risk.map(ToString::to_string).collect();
         if !at_risk.is_empty() {
-            return Some(Fenced::AtRisk(at_risk));
+            return Some(Fenced::AtRisk(format!(
+                "replicas were out of sync, and unclean.leader.election.enable could make one of them leader after a restore: {}",
+                some_of(&at_risk)
+            )));
         }
         let degraded = (newest.short.iter())
             .filter(|one| is_leaderless(one, &self.o.settings.retired) || topics.is_under_min_isr(one))
@@ -209,7 +216,7 @@ impl Backup<'_> {
         let topics = Topics::of(&facts.nodes);
         let why = "no node's metadata log could be read in the snapshot, so it is unknown which replicas were in sync";
         if partitions.iter().any(|one| topics.elects_uncleanly(one)) {
-            return Some(Fenced::Void(format!(
+            return Some(Fenced::AtRisk(format!(
                 "{why}, and unclean.leader.election.enable is set"
             )));
         }
