@@ -59,7 +59,13 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let kind = if args.ssh { Kind::Ssh } else { Kind::Docker };
-    let program = crate::test::kbo_program()?;
+    // That client keeps a processor busy while it waits for slow brokers, and thousands of segments pile up. A debug build cannot list
+    // them within the limit of a freeze.
+    let program = if args.librdkafka {
+        crate::test::kbo_for_benchmarks()?
+    } else {
+        crate::test::kbo_program()?
+    };
     let was_up = Lab::open(kind).is_ok();
     let lab = match kind {
         Kind::Ssh => Lab::up(kind),
