@@ -11,9 +11,9 @@ wrap cc 'cc -target aarch64-macos.13.0 -fno-sanitize=undefined'
 wrap ar ar
 export PATH=$zig/bin:$PATH CC=$zig/cc AR=$zig/ar ZIG_GLOBAL_CACHE_DIR=$zig/cache XDG_CACHE_HOME=$zig/cache
 
-# An older clippy does not find all that the code expects it to.
+# An older clippy does not find all that the code expects it to, and takes some exports for unreachable.
 cargo-zigbuild clippy --locked --ignore-rust-version --target $target --keep-going -p kbo-cli -p xtask -- \
-  -D warnings -A unfulfilled-lint-expectations
+  -D warnings -A unfulfilled-lint-expectations -A unreachable-pub
 # The tests that the workflow runs on a Mac.
 cargo-zigbuild check --locked --ignore-rust-version --target $target --keep-going --profile test --lib --package=kbo-{core,certs,sha256,repository,disk,archive}
 
