@@ -32,7 +32,6 @@ const NEEDS: &[(&str, Need, &str)] = &[
     ("kbo-transport/docker_carrier", Lab, ""),
     ("kbo-node/sources", Lab, "the_jar_is_made_of_its_source"),
     ("kbo-sandbox/sources", Lab, "the_class_file_was_compiled"),
-    ("kbo-node/sources", Program("python3"), "a_client_that_vanishes_in_the_window who_takes_over_in_time a_crashed_agents_duty"),
     ("kbo-transport/sources", Program("ssh-keygen"), "ssh::certificate::tests::"),
     ("kbo-transport/ssh_carrier", Lab, ""),
     ("kbo/sources", Program("systemd-analyze"), "systemd_itself_is_asked systemd_comes_when_cron_would what_systemctl_refuses"),

@@ -215,12 +215,11 @@ impl Lab {
 
     /// A process that holds Kafka's lock until its input is closed. This one would not see a lock of its own.
     pub(crate) async fn lock_holder(&self) -> std::process::Child {
-        let hold =
-            "import fcntl, sys; lock = open(sys.argv[1], 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); sys.stdin.read()";
-        let mut kafka = std::process::Command::new("python3")
-            .args(["-c", hold])
-            .arg(self.data().join(".lock"))
+        let mut kafka = std::process::Command::new("/proc/self/exe")
+            .args(["agent::tests::the_lock_holder_of_other_tests", "--exact", "--ignored"])
+            .env(LOCK_PATH, self.data().join(".lock"))
             .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::null())
             .spawn()
             .unwrap();
         while kbo_kafka::files::lock::holder(&self.data()).is_none() {
@@ -385,4 +384,17 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
 
 pub(crate) fn exists(path: &Path) -> bool {
     std::fs::symlink_metadata(path).is_ok()
+}
+
+const LOCK_PATH: &str = "KBO_TEST_LOCK";
+
+#[test]
+#[ignore = "other tests start it"]
+fn the_lock_holder_of_other_tests() {
+    let Some(path) = std::env::var_os(LOCK_PATH) else {
+        return;
+    };
+    let lock = std::fs::File::create(path).unwrap();
+    rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    std::io::read_to_string(std::io::stdin()).unwrap();
 }
