@@ -13,6 +13,8 @@ use crate::say;
 
 /// What a test program may take of memory: a mutant may take all there is.
 const MEMORY: &str = "--as=4294967296";
+/// For `timeout`. The run without a mutant measures the times from which all limits follow.
+const NO_TIME_LIMIT: u64 = 0;
 
 /// A test program, its tests with the seconds that each takes, and which of them come by which mutant.
 pub(super) struct Suite<'p> {
@@ -30,7 +32,7 @@ impl<'p> Suite<'p> {
             "mutants: which tests of {} come by which mutant",
             program.name
         ));
-        let output = command(program, 600)
+        let output = command(program, NO_TIME_LIMIT)
             // Beside others each test has a thread of its own, which has its name.
             .args(["--report-time", "--test-threads", "2"])
             .env("KBO_MUTANTS_SEEN", &record)
