@@ -70,6 +70,17 @@ fn start(member: &str) -> Step {
 }
 
 #[test]
+fn a_swap_names_an_earlier_run_only_if_data_of_that_run_return() {
+    let swap = |dataset| Step::Swap {
+        node: name("x1"),
+        datasets: vec![dataset],
+        previous_of: Some(run()),
+    };
+    assert!(swap(Dataset::Data).to_string().contains(&run().to_string()));
+    assert_eq!(swap(Dataset::StreamsState).to_string(), "swap the Streams state of x1");
+}
+
+#[test]
 fn companions_wait_for_whole_isrs_except_after_a_backup() {
     let up = all(ContainerState::Running);
     let id = BackupId::at(Timestamp::UNIX_EPOCH);

@@ -39,11 +39,17 @@ fn a_plan_prints_a_check_only_where_there_is_something_to_check() {
 #[test]
 fn a_restore_reads_what_its_proof_needs_and_a_later_start_recalls_it() {
     let due = |plan: Plan| {
-        [Check::RecallRestore, Check::ReadProducerIds, Check::ReadRestored].map(|check| check.is_due(&plan))
+        let checks = [
+            Check::RecallRestore,
+            Check::ReadProducerIds,
+            Check::ReadRestored,
+            Check::AmendMetadata,
+        ];
+        checks.map(|check| check.is_due(&plan))
     };
     let start = Plan::power(run(), Operation::Start, &[], &kafka(), &all(ContainerState::Stopped));
-    assert_eq!(due(start.clone()), [false, false, false]);
-    assert_eq!(due(with_proof(start)), [true, false, false]);
+    assert_eq!(due(start.clone()), [false, false, false, false]);
+    assert_eq!(due(with_proof(start)), [true, false, false, true]);
     let whole = with_proof(restore(&kafka(), &all(ContainerState::Running)));
-    assert_eq!(due(whole), [false, true, true]);
+    assert_eq!(due(whole), [false, true, true, true]);
 }

@@ -150,6 +150,16 @@ fn a_run_that_never_has_all_nodes_down_makes_its_backup_beforehand() {
 }
 
 #[test]
+fn the_backup_beforehand_may_stop_only_a_node_that_is_alone() {
+    let rolling = |prior: &Prior| Plan::rolling(run(), &[], &pair(), prior);
+    assert!(!guarded(rolling, [exposed(), harmless()]).safeguard.may_stop_all);
+
+    let mut alone = Plan::rolling(run(), &[], &kafka(), &all(ContainerState::Running));
+    alone.guard(&[(&name("x1"), Some(&exposed()))], false);
+    assert!(alone.safeguard.may_stop_all);
+}
+
+#[test]
 fn a_restore_saves_what_it_replaces_unless_it_has_seen_that_there_are_no_records() {
     let restoring = |prior: &Prior| restore(&pair(), prior);
     let mut facts = [exposed(), harmless()];

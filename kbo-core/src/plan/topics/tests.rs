@@ -255,6 +255,39 @@ fn an_offset_of_the_backup_beyond_its_end_goes_back_too() {
 }
 
 #[test]
+fn an_offset_that_goes_back_has_no_leader_epoch() {
+    let mut today = read_to(150, contents("a", &[&[1]]));
+    today.groups.get_mut("g").unwrap()[0].epoch = 7;
+    let plan = chosen(&contents("a", &[&[1]]), &today).0;
+    // A consumer would take an epoch that the restored log lacks for a truncation.
+    assert_eq!(plan.due(GroupKind::Consumer)["g"][0].epoch, -1);
+}
+
+#[test]
+fn a_former_topic_has_only_the_offsets_of_its_own_partitions() {
+    let mut today = read_to(7, contents("a", &[&[1]]));
+    today.topics.insert("u".to_owned(), today.topics["t"].clone());
+    let others = [Committed::at("t", 1, 8), Committed::at("u", 0, 9)];
+    today.groups.get_mut("g").unwrap().extend(others);
+    let plan = chosen(&contents("a", &[&[1]]), &today).0;
+    let former = plan.topics["t"].former.as_ref().unwrap();
+    assert_eq!(former.groups["g"], [Committed::at("t", 0, 7)]);
+}
+
+#[test]
+fn the_plan_has_the_offsets_of_share_groups_and_only_names_the_other_groups() {
+    let mut then = read_to(50, contents("a", &[&[1]]));
+    then.shares = then.groups.clone();
+    assert_eq!(
+        chosen(&then, &ClusterContents::default()).0.group_lines(),
+        [
+            "group g goes back to its offsets in these topics",
+            "share group g goes back to offset 50 of t-0"
+        ]
+    );
+}
+
+#[test]
 fn share_groups_of_a_deleted_topic_come_back_unasked() {
     let mut then = read_to(150, contents("a", &[&[1]]));
     then.shares = std::mem::take(&mut then.groups);
@@ -280,9 +313,10 @@ fn a_share_group_forgets_what_it_has_acknowledged_only_if_records_go() {
         let today = changed(|topic| (topic.id, held(topic).replica.end) = (Some(id.to_owned()), end));
         let mut plan = chosen(&contents("a", &[&[1]]), &today).0;
         let former = plan.topics.get_mut("t").unwrap().former.as_mut().unwrap();
-        set_offset(&mut former.shares, "g", Committed::at("t", 0, start));
+        set_offset(former.offsets_mut(GroupKind::Share), "g", Committed::at("t", 0, start));
         assert_eq!(due(&plan, GroupKind::Share), set, "{id} {end} {start}");
         assert_eq!(plan.readers(GroupKind::Share).is_empty(), end == 100);
+        assert_eq!(plan.topics["t"].loses_any_records(), end != 100);
     }
 }
 
